@@ -185,7 +185,10 @@ def restore(
         from tessera.upkeep import d1
 
         if force:
-            raise InvalidRequest("a store on D1 cannot be replaced; specify an empty database")
+            raise InvalidRequest(
+                "a store on D1 cannot be replaced by a backup; restore into an empty D1 database, without "
+                "`force`"
+            )
         return d1.restore(os.fsdecode(file), url, runtime, unsound=unsound, on_progress=tell)
     from tessera.upkeep import backup
 
@@ -217,7 +220,10 @@ def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> mo
     url, runtime = resolve_store_url(url), runtime or real_runtime()
     existing(url)
     if is_service(url):
-        raise InvalidRequest("this operation needs direct access to the store; specify its file or database")
+        raise InvalidRequest(
+            "this operation needs direct access to the store; specify its file or database instead of a "
+            "service URL"
+        )
     if is_database(url):
         _require_psycopg()
         from tessera.storage.postgres.other_nodes import alone
@@ -298,7 +304,7 @@ def existing(url: Where | None = None) -> None:
     """Raise `NotFound` if the store's file does not exist.
 
     Opening a missing file would create a new store, so call this before opening a store only to inspect it.
-    PostgreSQL and D1 databases are not checked, because such a database exists before it contains a store.
+    PostgreSQL and D1 URLs are not checked.
     """
     url = resolve_store_url(url)
     if not (is_database(url) or is_d1(url) or url.startswith(TASK_SCHEME)):
@@ -373,7 +379,11 @@ class LocalTransport:
         return self._runtime
 
     def name_owner(self, channel: str) -> None:
-        """Record the operating system's user and `channel` with the answers that are given without a key."""
+        """Set the name under which answers to tasks' questions are recorded, such as "ana (cli)".
+
+        The name combines the operating system's user name with `channel`, the interface in use. It applies
+        only to calls made without an API key.
+        """
         try:
             user = pwd.getpwuid(os.getuid()).pw_name
         except KeyError:
@@ -392,7 +402,8 @@ class LocalTransport:
             )
         if self._keeper is None:
             raise InvalidRequest(
-                "maintenance operations are not available on this store: open it with `tessera.open`"
+                "maintenance operations are not available on this store, because it was not opened with "
+                "`tessera.open`"
             )
         return self._keeper()
 
@@ -402,16 +413,22 @@ class LocalTransport:
         self._log.close()
 
     def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites | None:
-        """Return the engine's interface for an event loop, or None if it has none."""
+        """Return an interface for writing to the store from `loop`.
+
+        Return None if the storage engine does not support event loops.
+        """
         return self._engine.on_loop(loop, threads) if isinstance(self._engine, LoopCapable) else None
 
     @property
     def has_key(self) -> bool:
-        """True if the transport is restricted to an API key, which `caller` has to look up."""
+        """True if the transport is restricted to an API key, so identifying the caller needs a read."""
         return self._secret_sha256 is not None
 
     def caller(self) -> Caller:
-        """Return the caller of this transport's operations. Raise `Unauthorized` for an invalid API key."""
+        """Return the identity and permissions with which this transport runs operations.
+
+        Raise `Unauthorized` if the transport's API key is invalid.
+        """
         secret = self._secret_sha256
         if secret is None:
             return self._owner
@@ -420,7 +437,10 @@ class LocalTransport:
 
 
 def decode_operation(verb: str, ask: bytes) -> tuple[Verb, Model]:
-    """Return the named operation and its validated request. Raise `InvalidRequest` if `ask` is not valid."""
+    """Return the function and the validated request for the operation named `verb`.
+
+    Raise `InvalidRequest` if `ask`, the request's JSON, is not valid.
+    """
     request = models.decode(ask, SURFACE[verb].ask)
     return _guarded(verb), task_traces.of_tasks(request, trace_context.current())
 

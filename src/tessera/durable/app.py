@@ -42,7 +42,7 @@ log = logging.getLogger("tessera")
 
 
 class TaskDecorator(Protocol):
-    """What `app.task(...)` returns."""
+    """The decorator that `app.task(...)` returns, which turns a function into a `Task`."""
 
     @overload
     def __call__(
@@ -83,13 +83,13 @@ class App:
     ) -> None:
         """Configure an app. The store is opened on first use.
 
-        A missing queue is created so that a killed worker's task is retried within 25 s, and so that a task
-        may run for an hour without recording a step or reporting progress.
+        Queues that do not exist yet are created with two defaults: a killed worker's task is retried within
+        25 s, and a task may run for an hour without recording a step or reporting progress.
 
         Args:
             store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,
                 then to `./tessera.db`.
-            queue: The queue of tasks that declare no other.
+            queue: The default queue for the app's tasks.
             key: The API key with which to open `store`. For a service, it defaults to `TESSERA_KEY`.
             **settings: Settings for all of the app's queues, as for `Tessera.define_queue`, except `paused`.
                 A starting worker applies them. Omitted settings of an existing queue are left unchanged.
@@ -157,8 +157,8 @@ class App:
         `Decimal`, `Path`, bytes, and containers and unions of these. A value that would not come back
         unchanged is rejected. The keys of a dict arrive sorted, and a time zone arrives as a fixed offset.
 
-        The task's brief is an object with the arguments by name. An invalid brief or result fails the task
-        without a retry.
+        The task's input (its `brief`) is a JSON object that maps parameter names to arguments. An invalid
+        input or result fails the task without a retry.
 
         A parameter that is annotated as `TaskContext` or `SyncTaskContext`, or that is called `context` and
         has no annotation, receives the task's context. Type checkers expect it to come first.
@@ -185,7 +185,7 @@ class App:
                 every: Enqueue the task at this interval.
                 priority: From -1,000 to 1,000. Higher priorities start first. Default: 0.
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
-                effect_class: What the task may change, as for `Tessera.enqueue`. Default: "read".
+                effect_class: The task's allowed side effects, such as "write-repo". Default: "read".
                 rerun_changed: Run steps that differ from the recorded ones, instead of raising `CodeChanged`.
 
         Returns:
@@ -208,7 +208,7 @@ class App:
         pause_on: ExceptionClasses = (),
         pause_seconds: Duration = 30,
     ) -> Limit:
-        """Declare a limit that applies across all queues and workers, such as a provider's.
+        """Declare a concurrency or rate limit on a resource, across all queues and workers.
 
         Args:
             resource: The resource's name, such as "provider:openai".
@@ -237,10 +237,13 @@ class App:
         limit = Limit(resource, at_once, per_minute, exception_classes(pause_on, "pause_on"), seconds)
         if Exception in limit.pause_on:
             raise ValueError(
-                f"{where}: pause_on=Exception would retry every bug forever; name the provider's error"
+                f"{where}: pause_on=Exception would retry every bug forever; pass the provider's rate limit "
+                "exception class instead"
             )
         if limit.pause_on and resource.endswith("*"):
-            raise ValueError(f"{where}: pause_on needs one resource, not a pattern")
+            raise ValueError(
+                f"{where}: pause_on needs one resource, not a pattern ending in `*`; give the full name"
+            )
         if not isinstance(seconds, int | float) or not seconds > 0:
             raise ValueError(f"{where}: pause_seconds must be a positive number")
         if self._limits.setdefault(resource, limit) != limit:
@@ -253,7 +256,8 @@ class App:
         Call this once with an admin key if the app's workers have ordinary keys.
 
         Raises:
-            NotFound: Something is missing, and the API key may not create it. The message lists the commands.
+            NotFound: A queue, limit or schedule is missing, and the API key lacks permission to create it.
+                The message lists the `tessera` commands that an admin can run.
         """
         self._store_setup().apply(self.queues, self.queues)
 
@@ -271,7 +275,7 @@ class App:
             The worker.
 
         Raises:
-            NotFound: The store is not set up, and the API key may not change it.
+            NotFound: A queue, limit or schedule is missing, and the API key lacks permission to create it.
             TypeError: A task's annotations cannot be evaluated.
             ValueError: The app has no task.
         """
@@ -400,7 +404,8 @@ class App:
     def _declare(self, function: Any, given: TaskOptions, caller: FrameType) -> Task[..., Any]:
         if isinstance(function, Task):
             raise TypeError(
-                f"{function.name} is already a task; use .options(...) or app.task({function.name}.function)"
+                f"{function.name} is already a task; use .options(...) to change its options, or "
+                f"app.task({function.name}.function) to declare a second task"
             )
         if isinstance(function, str):
             raise TypeError(f"@app.task takes a task's name as a keyword; write @app.task(name={function!r})")
@@ -411,7 +416,10 @@ class App:
         uses = given.get("uses", ())
         for limit in uses if isinstance(uses, list | tuple) else [uses]:
             if isinstance(limit, Limit) and self._limits.setdefault(limit.resource, limit) != limit:
-                raise ValueError(f"task {task.name}: the app already has another limit on {limit.resource}")
+                raise ValueError(
+                    f"task {task.name}: the app already has another limit on {limit.resource} with "
+                    "different settings; pass that limit in `uses`"
+                )
         earlier = self._declarations.get(task.name)
         # A notebook runs its cells again. In a file, a second definition is a mistake.
         if earlier is not None and "__file__" in caller.f_globals:

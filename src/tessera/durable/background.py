@@ -1,4 +1,4 @@
-"""Run a worker in a thread, beside the program that enqueues its tasks."""
+"""Run a worker in a background thread of the program that enqueues the tasks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class BackgroundWorker:
     """A worker on its own thread and event loop.
 
     Attributes:
-        error: What ended the worker early, if anything.
+        error: The exception that ended the worker early, or None.
     """
 
     def __init__(self, worker: Worker) -> None:
@@ -22,7 +22,7 @@ class BackgroundWorker:
         self._thread = threading.Thread(target=self._run, name="tessera-worker", daemon=True)
 
     def start(self) -> None:
-        """Start the worker, and return once it can be stopped."""
+        """Start the worker's thread, and block until the worker is running or has failed."""
         self._thread.start()
         self._started.wait()
 

@@ -19,7 +19,7 @@ class Connection:
 
     def __init__(self, store: Tessera | Where | None, key: str | None) -> None:
         if key is not None and isinstance(store, Tessera):
-            raise ValueError("key cannot be used with an open store; pass store.as_key(key) instead")
+            raise ValueError("`key` cannot be used with an open store; pass store.as_key(key) instead")
         self.given, self.key = store, key
         self._url: str | None = None  # fixed when first opened, because the working directory may change
         self._lock = threading.Lock()
@@ -53,7 +53,7 @@ class Connection:
 
     @property
     def runtime(self) -> Runtime:
-        """The store's clock, which a test may have replaced."""
+        """The store's source of time and randomness, which a test may have replaced."""
         return getattr(self.store.door, "runtime", None) or real_runtime()
 
     def close(self) -> None:
@@ -64,7 +64,7 @@ class Connection:
             self._url = self._opened = self._closer = None
 
     def forget(self) -> None:
-        """Drop the parent's store in a forked child, without closing it."""
+        """In a forked child process, drop the inherited store without closing it."""
         if self._closer is not None:
             self._closer.detach()
         self._lock, self._opened, self._closer = threading.Lock(), None, None

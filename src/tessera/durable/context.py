@@ -50,7 +50,9 @@ def record_cost(
     input_tokens: int | None = None,
     output_tokens: int | None = None,
 ) -> None:
-    """Report a model call, like `context.cost`, from code that has no context. Does nothing outside a task.
+    """Record the cost of an LLM call for the running task, without needing the task's context.
+
+    Outside a task, this does nothing.
 
     Args:
         usd: The cost in US dollars.
@@ -65,7 +67,7 @@ def record_cost(
 
 
 class BaseContext:
-    """What the contexts of async and synchronous task functions have in common."""
+    """The base class of `TaskContext` and `SyncTaskContext`: task details, progress and costs."""
 
     def __init__(self, execution: Execution, waits: Waits) -> None:
         self._execution = execution
@@ -78,12 +80,15 @@ class BaseContext:
 
     @property
     def lease(self) -> models.Lease:
-        """The current lease, with the task's queue and its numbers of attempts and failures."""
+        """The current lease, which includes the task's queue, attempt count and failure count."""
         return self._execution.held.lease
 
     @property
     def store(self) -> Tessera:
-        """The worker's store. Its methods are synchronous, and are repeated on a replay unless in a step."""
+        """The worker's store, with synchronous methods.
+
+        A call to the store is repeated each time the task function is replayed, unless it is made in a step.
+        """
         return self._execution.worker.store
 
     @property
@@ -92,7 +97,9 @@ class BaseContext:
         return usage.idempotency_key()
 
     def progress(self, line: str | None = None, fraction: float | None = None) -> None:
-        """Report progress without blocking. A step that outlasts the queue's `lease_seconds` must do so.
+        """Report the task's progress without blocking.
+
+        A step that runs longer than the queue's `lease_seconds` must call this to keep the lease.
 
         Args:
             line: A one-line status, shown in task lists.
@@ -108,7 +115,7 @@ class BaseContext:
         input_tokens: int | None = None,
         output_tokens: int | None = None,
     ) -> None:
-        """Report a model call, so that it appears in `tessera steps` and `tessera costs`.
+        """Record the cost of an LLM call, so that it appears in `tessera steps` and `tessera costs`.
 
         Inside a step, the amounts are added to that step. Between steps they are recorded separately. A
         replay does not count them again.
@@ -141,8 +148,9 @@ class BaseContext:
         owner = getattr(function, "__self__", None)
         if hasattr(type(owner), "_enqueuer") and function.__name__.startswith("enqueue"):
             raise Failed(
-                f"use context.enqueue({getattr(owner, 'name', '')}, ...) instead of step {name!r}: a step "
-                f"cannot record the handle that {function.__name__} returns. Nothing was enqueued",
+                f"step {name!r} cannot call {function.__name__}, because the task handle that it returns "
+                f"cannot be recorded; use context.enqueue({getattr(owner, 'name', '')}, ...) instead. "
+                "Nothing was enqueued",
                 retry=False,
             )
         return Step(self._execution, name, partial(function, *args, **kwargs))
@@ -238,8 +246,9 @@ class TaskContext(BaseContext):
     def step(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """Call a function and record its result, or return the result that is already recorded.
 
-        A step that is interrupted before its result is recorded runs again; see `idempotency_key`. So does a
-        step whose exception fails the task. An exception that the task catches is replayed.
+        A step runs again if it was interrupted before its result was recorded (see `idempotency_key`), or if
+        its exception failed the attempt. If the task function catches a step's exception, a replay raises the
+        same exception without running the step.
 
         Args:
             name: The step's name. Names need not be unique.
@@ -257,7 +266,7 @@ class TaskContext(BaseContext):
         return self._step(name, function, args, kwargs).run()
 
     def sleep(self, seconds: Duration) -> Coroutine[Any, Any, None]:
-        """Wait without holding a worker. The end of the wait is recorded, so a replay does not extend it.
+        """Sleep without holding a worker. The wake-up time is recorded, so a replay keeps it.
 
         Args:
             seconds: How long to wait, in seconds or as a `timedelta`. There is no upper limit.
@@ -378,13 +387,14 @@ class TaskContext(BaseContext):
 class SyncTaskContext(BaseContext):
     """A synchronous task function's access to durable steps and waits.
 
-    The methods are those of `TaskContext`, without `await`. A wait that is not over unwinds the function with
-    an exception that `except Exception` does not catch.
+    The methods are those of `TaskContext`, without `await`. When the task has to wait, for example in
+    `sleep`, the method exits the task function by raising an exception that `except Exception` does not
+    catch. The function is replayed after the wait.
     """
 
     @property
     def asynchronous(self) -> TaskContext:
-        """The same context for async code that this function runs, for example with `asyncio.run`."""
+        """An async version of this context, for coroutines that the task runs with `asyncio.run`."""
         return TaskContext(self._execution, self._waits)
 
     @overload
@@ -412,7 +422,7 @@ class SyncTaskContext(BaseContext):
         return self._step(name, function, args, kwargs).run_blocking()
 
     def sleep(self, seconds: Duration) -> None:
-        """Wait without holding a worker. The end of the wait is recorded, so a replay does not extend it.
+        """Sleep without holding a worker. The wake-up time is recorded, so a replay keeps it.
 
         Args:
             seconds: How long to wait, in seconds or as a `timedelta`. There is no upper limit.

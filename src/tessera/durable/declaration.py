@@ -21,7 +21,8 @@ class Declaration:
 
     Attributes:
         fields: The fields of `Tessera.enqueue` that every call shares.
-        attempts: The number of failures after which the task is dead, or None for the queue's number.
+        attempts: The number of failures after which the task is dead, or None to use the queue's
+            `max_attempts`.
         limit: The `at_once` and `per_minute` of the task's kind, or None.
         schedule: The arguments of `Tessera.define_schedule`, or None.
     """
@@ -80,7 +81,7 @@ class Declaration:
     def _schedule(self, given: TaskOptions) -> dict[str, Any] | None:
         cron, every = given.get("cron"), options.seconds(given.get("every"))
         if "timezone" in given and cron is None:
-            raise ValueError(f"{self._where}: timezone needs cron")
+            raise ValueError(f"{self._where}: the `timezone` option requires the `cron` option")
         if cron is None and every is None:
             return None
         if cron is not None and every is not None:

@@ -1,4 +1,4 @@
-"""Exceptions that durable task functions can meet."""
+"""Exceptions that are raised inside durable task functions."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from tessera.worker.outcomes import Failed
 
 
 class CodeChanged(Failed):
-    """A replay no longer matches what an earlier attempt recorded. The task fails without a retry."""
+    """The task function made different calls on a replay than an earlier attempt recorded.
+
+    The task fails without a retry.
+    """
 
     def __init__(self, task_id: str, difference: str) -> None:
         super().__init__(

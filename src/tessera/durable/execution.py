@@ -23,16 +23,16 @@ T = TypeVar("T")
 
 
 class Suspended(BaseException):
-    """Unwinds a synchronous task function that has to wait. The function is replayed afterwards."""
+    """Raised to exit a synchronous task function that has to wait. The function is replayed later."""
 
 
 class Execution:
     """One run of a task function, from its first line until it returns, raises or waits.
 
     Attributes:
-        interruption: Why the run cannot continue. The function may catch this exception, but every later
-            step raises it again, and it decides the attempt's outcome.
-        deferred: Entries that are written with the next step, or at the end of the run.
+        interruption: The exception that ends this run early, or None. Even if the task function catches it,
+            every later step raises it again, and it decides the attempt's outcome.
+        deferred: Journal entries, such as costs, to be stored with the next step or at the end of the run.
     """
 
     def __init__(self, worker: Context, *, rerun_changed: bool) -> None:
@@ -64,7 +64,7 @@ class Execution:
         return (self.elapsed_us() - self._start_us) / SECOND_US
 
     async def open(self) -> None:
-        """Load the journal."""
+        """Load the journal (the steps that earlier runs recorded), and assign this run its number."""
         await self.journal.open()
         if not self.number:
             recorded = self.journal.recorded
@@ -89,11 +89,19 @@ class Execution:
         return {"key": call.key, "name": call.name, "kind": kind, "detail": detail, **fields}
 
     def next_turn(self) -> dict[str, int]:
-        """Return the detail that ranks a new outcome. It is empty unless the function has branches."""
+        """Return `{"turn": n}`, which records that a step or wait was the nth to finish in this run.
+
+        A replay delivers results in this order. The dict is empty if the task function has made no concurrent
+        calls, or if the caller is not on the worker's event loop.
+        """
         return {"turn": next(self._ranks)} if self._has_branches and self._is_on_loop() else {}
 
     async def take_turn(self, detail: dict[str, Any], request: Awaitable[Any] | None = None) -> None:
-        """Await `request`, and wait until the outcome with this detail may reach its branch."""
+        """Await `request`, then wait until the steps that finished earlier have returned their results.
+
+        `detail` is the metadata of a step's journal entry. If it has no "turn" (finishing order), only
+        `request` is awaited.
+        """
         if "turn" in detail and self._is_on_loop():
             started = None if request is None else asyncio.ensure_future(request)
             await self.turns.wait((detail["run"], detail["turn"]), started)
@@ -105,20 +113,23 @@ class Execution:
         return isinstance(branch, asyncio.Task) and branch.get_loop() is self.worker.loop
 
     async def record(self, entries: list[Entry]) -> None:
-        """Store the deferred entries, and then `entries`."""
+        """Write `entries` to the step journal, after any entries buffered in `deferred`."""
         length = len(self.deferred)  # other threads may append meanwhile
         new = [entry for entry in self.deferred[:length] if entry["key"] not in self.journal.recorded]
         del self.deferred[:length]
         await self.journal.record(new + entries)
 
     def record_blocking(self, entries: list[Entry]) -> None:
-        """Store the deferred entries, and then `entries`, from a synchronous function's thread."""
+        """Write `entries` to the step journal from a synchronous task function's thread.
+
+        Any entries buffered in `deferred` are written first.
+        """
         is_single = len(entries) == 1 and not self.deferred
         if not (is_single and self.journal.record_directly(self.worker.store, entries[0])):
             self.blocking(self.record(entries))
 
     def check(self) -> None:
-        """Raise an exception if the function must not start anything more."""
+        """Raise if this run was interrupted or has ended, so that no further step or wait starts."""
         if self.interruption is not None:
             raise self.interruption
         if self.is_over:
@@ -137,7 +148,10 @@ class Execution:
 
     @contextmanager
     def interrupting(self) -> Iterator[None]:
-        """Make any exception from the block end the run, even if the function catches it."""
+        """Context manager that makes any exception from its `with` block end this run.
+
+        The run ends even if the task function catches the exception.
+        """
         try:
             yield
         except Exception as error:
@@ -146,7 +160,7 @@ class Execution:
 
     @contextmanager
     def working(self) -> Iterator[None]:
-        """Keep the function from being suspended during the block."""
+        """Context manager that keeps the task function from being suspended during its `with` block."""
         self.busy += 1
         self._has_branches |= current_branch() is not self.replay.main_branch
         try:

@@ -29,7 +29,10 @@ is_loading_app: ContextVar[bool] = ContextVar("tessera_is_loading_app", default=
 
 
 def refuse_in_task(message: str) -> None:
-    """Raise `Failed` inside a running task function, unless a step is running."""
+    """Raise `Failed(message)` if called from a task function outside a step.
+
+    This guards calls that are unsafe to replay or that would block a worker, such as `Handle.result`.
+    """
     if current_context() is not None and running_step.get() is None:
         raise Failed(message, retry=False)
 
@@ -111,7 +114,7 @@ class Handle(Generic[R]):
         return self._result()
 
     async def result_async(self, timeout: float | None = None) -> R:
-        """Wait until the task has ended without blocking the event loop, and return its result.
+        """Wait asynchronously for the task to end, and return its result.
 
         Cancelling the wait does not cancel the task.
 
@@ -139,7 +142,7 @@ class Handle(Generic[R]):
         )
         if is_loading_app.get():
             raise RuntimeError(
-                "the module waits for a result while the worker imports it, so the worker could never start. "
+                "the app's module waits for a task's result at import time, so the worker could never start. "
                 'Move that code under `if __name__ == "__main__":`'
             )
 
@@ -147,7 +150,8 @@ class Handle(Generic[R]):
         view = self._task.app.store.task(self._task_id, follow=True)
         if view.kind != self._task.name:
             raise InvalidRequest(
-                f"task {self._task_id} is a {view.kind} task, not {self._task.name}: use another task_id"
+                f"task {self._task_id} is a {view.kind} task, not {self._task.name}, so this handle cannot "
+                "refer to it: use another task_id"
             )
         return view
 

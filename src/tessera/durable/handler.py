@@ -1,4 +1,7 @@
-"""The worker's handler for a typed task: validate the brief, run the function, and classify its outcome."""
+"""The worker's handler for an `@app.task` function.
+
+It validates the task's input, runs the function, and decides whether an exception leads to a retry.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,12 @@ class TaskHandler:
     def __init__(
         self, task: Declaration, limits: Collection[Limit], attempts: dict[str, int], runtime: Runtime
     ) -> None:
-        """Create a handler. `attempts` has the queues in which the task gets fewer than `max_attempts`."""
+        """Create a handler for the declared `task`.
+
+        `attempts` maps a queue's name to the task's attempt limit in that queue. It lists only queues whose
+        `max_attempts` is higher than the task's `retries` option allows, because the handler must then
+        enforce the limit itself.
+        """
         self._task, self._limits, self._attempts, self._runtime = task, limits, attempts, runtime
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
 
@@ -50,7 +58,10 @@ class TaskHandler:
         return self._output(result)
 
     def _prepare(self, lease: models.Lease) -> Any:
-        """Return the function with its arguments bound, or raise `Failed` if it must not run."""
+        """Return the task function with its arguments bound.
+
+        Raise `Failed` if the task's input is invalid or no retries are left.
+        """
         if self._is_exhausted(lease, lease.failures):  # the store retries after a crash, as the queue allows
             raise Failed(
                 f"no retries are left: attempt {lease.attempts - 1} ended without a result, probably because "
@@ -68,7 +79,12 @@ class TaskHandler:
         return lease.queue in self._attempts and failures >= self._attempts[lease.queue]
 
     def _after_error(self, lease: models.Lease, error: Exception) -> Release | None:
-        """Return a `Release` for a rate limit, raise `Failed` to prevent a retry, or else return None."""
+        """Decide what happens to the task after its function raised `error`.
+
+        For a rate limit error, return a `Release`, which puts the task back without counting a failure. Raise
+        `Failed` if the error is not retryable or no retries are left. Return None if the caller should
+        re-raise `error`.
+        """
         if isinstance(error, Stopped | Unfit | StaleLease) or _is_final(error):
             return None
         uses, now_seconds = self._task.fields.get("uses", ()), self._runtime.now_us() / SECOND_US

@@ -1,4 +1,7 @@
-"""Find the type of a value: from annotations, or from a stored description of an unannotated value."""
+"""Type hint helpers: evaluate annotations, and describe a value's type as JSON.
+
+The description is stored with an unannotated step's result, so that a replay can restore the result's type.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,10 @@ _seen_classes: WeakValueDictionary[str, type] = WeakValueDictionary()
 
 
 class Keyed:
-    """The type of a dict whose values have a different type for each key. Other keys hold plain JSON."""
+    """A type hint for a dict, with a separate value type for each key in `hints`.
+
+    Keys that are not in `hints` hold plain JSON.
+    """
 
     def __init__(self, hints: dict[str, Any]) -> None:
         self.hints = hints
@@ -109,7 +115,7 @@ def describe(value: object) -> Any:
 
 
 def resolve(description: Any) -> Any:
-    """Return the type that `describe` described. No module is imported.
+    """Convert a JSON type description, as made by `describe`, back to a type. No module is imported.
 
     Raises:
         InvalidValue: A class does not exist in the modules that are already imported.
@@ -181,7 +187,7 @@ def _either(descriptions: Iterable[Any]) -> Any:
 
 
 def module_name(name: str) -> str:
-    """Return the name under which a module is imported, also if it runs as a script."""
+    """Return a module's importable name. For `__main__`, this is the script's module or file name."""
     module = sys.modules.get(name)
     if name not in _MAIN_MODULES or module is None:
         return name
@@ -209,7 +215,10 @@ def _find_class(description: str) -> type:
 
 
 def _modules_called(name: str) -> Iterable[ModuleType]:
-    """Yield the imported modules that a name may refer to. A script does not know its package."""
+    """Yield the imported modules that may be the module called `name`.
+
+    A module run as a script has no package prefix, so `jobs` and `myapp.jobs` are treated as matches.
+    """
     if name in sys.modules:
         yield sys.modules[name]
     for other, module in list(sys.modules.items()):
@@ -219,7 +228,10 @@ def _modules_called(name: str) -> Iterable[ModuleType]:
 
 
 def _search(module: str, qualified_name: str) -> type | None:
-    """Search all classes for one that no module attribute holds. The latest definition wins."""
+    """Find a class by module and qualified name among all loaded classes, or return None.
+
+    This also finds classes defined inside functions. If several match, the latest definition wins.
+    """
     found, pending, visited = None, [object], set()
     while pending:
         for kind in type.__subclasses__(pending.pop()):

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Interceptor(Protocol):
-    """Stands between a worker and the user's functions."""
+    """A test hook that observes or replaces task and step functions when a worker calls them."""
 
     def call_task(
         self, task: Declaration, arguments: Mapping[str, Any], context: TaskContext | SyncTaskContext

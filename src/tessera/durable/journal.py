@@ -29,10 +29,10 @@ _SCOPE: Final = "scope"
 
 
 class Journal:
-    """The steps of one task. Entries that are added at the same time share a request.
+    """The recorded steps of one task. Concurrent writes are batched into one request to the store.
 
     Attributes:
-        recorded: What earlier attempts recorded, by key, oldest first. Filled by `open`.
+        recorded: The steps that earlier attempts recorded, by key, oldest first. Filled by `open`.
         scope: A random id that is the same for all attempts, and for requeues that keep the steps.
     """
 
@@ -46,7 +46,7 @@ class Journal:
         self._sending: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
-        """Load the recorded steps, once. A new task needs a single request."""
+        """Load the task's recorded steps from the store. Later calls wait for the same load."""
         if self._opening is None:
             self._opening = asyncio.create_task(self._load())
         await asyncio.shield(self._opening)
@@ -100,10 +100,10 @@ class Journal:
             await (waiting[0] if len(waiting) == 1 else asyncio.gather(*waiting))
 
     def record_directly(self, store: Tessera, entry: Entry) -> bool:
-        """Try to store a small entry from the calling thread, which saves a detour through the event loop.
+        """Try to store one small entry without going through the event loop. Return True on success.
 
-        Return False if the entry must be passed to `record`, which handles outages and renewed leases. That
-        is safe even if this attempt took effect, because the first write of a key wins.
+        On False, pass the entry to `record`, which handles large outputs, outages and renewed leases. Writing
+        an entry twice is safe, because the store keeps the first write of each key.
         """
         if len(msgspec.json.encode(entry["output"])) > STEP_OUTPUT_BYTES_MAX:
             return False

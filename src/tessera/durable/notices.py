@@ -1,6 +1,7 @@
-"""Tell the user why a program that runs tasks seems to do nothing: a question is open, or a lease is held.
+"""Log notices that explain why an app's tasks are not running.
 
-A question's text usually quotes a brief or an output, so it is never logged.
+A task may be waiting for an answer to a question, or may still be leased to a worker that was killed. A
+question's text usually quotes task input or output, so it is never logged.
 """
 
 from __future__ import annotations
@@ -28,14 +29,20 @@ REMEMBERED_MAX: Final = 1_000
 
 
 class Notices:
-    """An app's notices. Safe to use from several threads. A notice is omitted if it cannot be read."""
+    """Builds an app's log messages about tasks that wait for an answer or for a lease to expire.
+
+    Safe to use from several threads. If reading from the store fails, the message is skipped.
+    """
 
     def __init__(self, app: App) -> None:
         self._app = app
         self._announced: dict[tuple[str, int | None], object] = {}  # by task id and park, oldest first
 
     def parked(self, task_id: str, park: int) -> None:
-        """Announce that a task waits for an answer, once for each park."""
+        """Log that a task is waiting for an answer, with the command that answers it.
+
+        `park` counts the times that the task has waited for input. Each wait is logged only once.
+        """
         if self._is_new(task_id, park):
             with suppress(TesseraError):
                 for question in self._app.store.questions(task_id, open=True).questions:
@@ -43,7 +50,7 @@ class Notices:
                         announce(self._question_line(question))
 
     def at_start(self, queues: list[str]) -> list[str]:
-        """Return the lines about the app's tasks that a starting worker cannot continue yet."""
+        """Return startup log lines about tasks that another worker has leased or that need an answer."""
         lines: list[str] = []
         for queue in queues:
             with suppress(TesseraError):
@@ -97,20 +104,24 @@ class Notices:
         ]
 
     def _command(self, words: str, *arguments: str) -> str:
-        """Return a command that works in any directory. A URL may need credentials, so it is left out."""
+        """Build a `tessera` shell command for the user to copy.
+
+        If the store is a file, `--store PATH` is added so that the command works in any directory. A store
+        URL is not added, because it may need credentials.
+        """
         store = ["--store", self._app.location] if os.path.isabs(self._app.location) else []
         return shlex.join(["tessera", *words.split(), *arguments, *store])
 
 
 class NoticeLog(Log):
-    """The default listener of an app's worker, which adds the notices to the log."""
+    """An app worker's default listener, which also logs open questions and earlier workers' leases."""
 
     def __init__(self, notices: Notices, queues: list[str]) -> None:
         self._notices = notices
         self._first_lines = notices.at_start(queues)
 
     def started(self, line: str) -> None:
-        """Log that the worker has started, and which tasks it cannot continue yet."""
+        """Log the worker's startup `line`, then the tasks that are still leased or need an answer."""
         for each in (line, *self._first_lines):
             announce(each)
 

@@ -89,7 +89,10 @@ def check_request(model: type[models.Model], where: str, **fields: Any) -> None:
 
 
 def task_name(function: Callable[..., Any], given: str | None) -> str:
-    """Return a task's name, which is its kind in the store. It never depends on the function's module."""
+    """Return a task's validated name: `given`, or else the function's name in lowercase.
+
+    The name is stored in the task's `kind` field. It never depends on the function's module.
+    """
     name = getattr(function, "__name__", "").lower().lstrip("_") if given is None else given
     if not isinstance(name, str) or not re.match(NAME_PATTERN, name):
         raise ValueError(
@@ -105,7 +108,10 @@ def seconds(duration: Any) -> Any:
 
 
 def spec_fields(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Translate options to the fields of `Tessera.enqueue`. Unique keys are left to the caller."""
+    """Convert task options to keyword arguments for `Tessera.enqueue`.
+
+    The caller must add `unique_key`, which can depend on the call's arguments.
+    """
     fields = {name: options[name] for name in _SAME_NAMES if name in options}
     fields |= {field: seconds(options[name]) for name, field in _DURATIONS.items() if name in options}
     for name in options.keys() & {"uses", "alone"}:

@@ -1,4 +1,4 @@
-"""A task function's signature: how its arguments become a brief, and its result an output."""
+"""Convert a task function's arguments and result to and from JSON, using the function's signature."""
 
 from __future__ import annotations
 
@@ -69,12 +69,15 @@ class Parameters:
         }
 
     def arguments(self, brief: Any) -> dict[str, Any]:
-        """Validate a brief, and return the arguments by name. Raise `InvalidValue` if it is not valid."""
+        """Convert `brief`, the task's JSON input, to the task function's arguments by name.
+
+        Raise `InvalidValue` if the input does not match the function's signature.
+        """
         self.check()
         return values.decode(brief, self._shapes[0])
 
     def are_same(self, first: Any, second: Any) -> bool:
-        """Return True if two briefs stand for equal arguments, even if only one spells out a default."""
+        """Return True if two JSON task inputs give equal arguments once defaults are filled in."""
         if values.fingerprint(first)[0] == values.fingerprint(second)[0]:
             return True
         defaults = {name: each.default for name, each in self.signature.parameters.items()}
@@ -95,7 +98,7 @@ class Parameters:
         return self._function(*positional, **named)
 
     def output(self, result: object) -> Any:
-        """Validate the function's result, and return it as JSON."""
+        """Validate a task function's result against its return type, and return it as JSON."""
         self.check()
         return _named("result", result, self._shapes[1])
 
@@ -136,7 +139,8 @@ class Parameters:
         for index, each in enumerate(self._full.parameters.values()):
             if each.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
                 raise TypeError(
-                    f"task {self._name} takes {each}, but arguments are stored by name; take a list or a dict"
+                    f"task {self._name} takes {each}, but arguments are stored by name; replace it with one "
+                    "list or dict parameter"
                 )
             if index == 0 and each.name in ("self", "cls"):
                 raise TypeError(
@@ -159,7 +163,10 @@ class Parameters:
             if match or (name == "context" and annotation in (Parameter.empty, Any)):
                 found.append(name)
         if len(found) > 1:
-            raise TypeError(f"task {self._name} has two context parameters; annotate or remove one")
+            raise TypeError(
+                f"task {self._name} has two context parameters; remove one, or annotate it with a type that "
+                "is not a task context"
+            )
         return next(iter(found), None)
 
 

@@ -1,4 +1,4 @@
-"""Limits on a shared resource, and pauses in response to a provider's rate limit errors."""
+"""Shared resource limits, and the logic that pauses a resource after a rate limit error."""
 
 from __future__ import annotations
 
@@ -55,10 +55,10 @@ def leaves(error: BaseException) -> Iterator[BaseException]:
 def release_for(
     error: BaseException, limits: Iterable[Limit], uses: Collection[str], now_seconds: float
 ) -> Release | None:
-    """Return how to release a task that raised `error`, or None if no limit pauses on that error.
+    """Return a `Release` that delays the task if `error` matches a limit's `pause_on`, or else None.
 
-    The limits that the task `uses` take precedence. If several others match, the provider is unknown, so only
-    the task itself is delayed.
+    The matching limit's resource is paused too. Limits named in `uses` take precedence. If several limits
+    match and none is in `uses`, it is unclear which resource is rate limited, so none is paused.
     """
     errors = list(leaves(error))
     matching = [limit for limit in limits if any(isinstance(each, limit.pause_on) for each in errors)]
@@ -78,7 +78,7 @@ def release_for(
 
 
 def _retry_after(error: BaseException, now_seconds: float) -> float | None:
-    """Return the seconds that an exception asks for, in an attribute or in its response's headers."""
+    """Return the retry delay in seconds from an error's `retry_after` or Retry-After header, or None."""
     headers = getattr(getattr(error, "response", None), "headers", None) or getattr(error, "headers", None)
     items = getattr(headers, "items", dict[str, str]().items)()
     named = {str(name).lower(): value for name, value in items}
@@ -94,7 +94,7 @@ def _retry_after(error: BaseException, now_seconds: float) -> float | None:
 
 
 def _number(value: Any, now_seconds: float) -> float | None:
-    """Read a number, a `timedelta` or an HTTP date."""
+    """Convert a Retry-After value (a number, `timedelta` or HTTP date) to a delay, or return None."""
     with suppress(TypeError, ValueError):
         return float(value.total_seconds() if hasattr(value, "total_seconds") else value)
     if not isinstance(value, str):

@@ -1,8 +1,9 @@
 """Match the calls that a task function makes with those that its earlier attempts recorded.
 
-A call is identified by what it is, not by when it happens: its name, a digest of its inputs, and how many
-identical calls came before it. Concurrent branches can therefore replay in any order, and a recorded result
-is never returned for other inputs. Positions are used only to notice that sequential code has changed.
+A call's key is built from its name, a digest of its inputs, and the number of identical calls before it.
+Concurrent branches (asyncio tasks or threads) can therefore replay in any order, and a recorded result is
+never returned for different inputs. The order of calls is used only to detect that sequential code has
+changed.
 
 Why: docs/decisions/durable.md
 """
@@ -39,14 +40,15 @@ def current_branch() -> object:
 
 
 def digest(*parts: object) -> str:
-    """Return 128 bits that identify a sequence of strings and numbers."""
+    """Return a 128-bit hash, in hex, of a sequence of strings and numbers."""
     return hashlib.sha256(ascii(parts).encode()).hexdigest()[:32]
 
 
 class Call(Struct, frozen=True):
-    """A step or a wait that the function has asked for.
+    """One step or wait (such as a sleep) requested by a task function.
 
-    `position` counts the calls of the function's main branch, and is None in other branches.
+    `branch` is the asyncio task or thread that made the call. `position` numbers the calls that the task
+    function makes directly, and is None for concurrent or nested calls.
     """
 
     key: str
@@ -56,7 +58,10 @@ class Call(Struct, frozen=True):
 
 
 class Replay:
-    """The calls of one run of a task function. Safe to use from several threads."""
+    """Matches the steps and waits of one run of a task function with the recorded ones.
+
+    Safe to use from several threads.
+    """
 
     def __init__(self, task_id: str, *, rerun_changed: bool) -> None:
         self.main_branch: object = None
@@ -71,7 +76,7 @@ class Replay:
         self._latest_run = 0  # of the matched entries
 
     def unique_key(self, *identity: object) -> str:
-        """Return a key for the next occurrence of `identity`."""
+        """Return a new journal key: a hash of `identity` plus a repeat count, such as "3fa9...c1.2"."""
         base = digest(*identity)
         with self._lock:
             self._occurrences[base] += 1
@@ -85,17 +90,17 @@ class Replay:
         nested: bool = False,
         branch: object = None,
     ) -> Call:
-        """Give a call its key.
+        """Create the `Call` for a step or wait, with the key under which its result is recorded.
 
         Args:
-            name: The call's name.
-            *inputs: Whatever else distinguishes it.
-            opaque: Inputs that have no digest, such as a closure.
+            name: The name of the step or wait.
+            *inputs: Other strings that go into the key, such as a hash of the arguments.
+            opaque: Inputs that cannot be hashed, such as a closure.
             nested: True if the call is made inside a step.
-            branch: The branch on whose behalf the call is made. Default: the current one.
+            branch: The asyncio task or thread on whose behalf the call is made. Default: the current one.
 
         Raises:
-            Failed: The call cannot be told apart from a different call in another branch.
+            Failed: A concurrent call has the same name and `inputs` but different `opaque` inputs.
         """
         if group := group_key.get():
             inputs, nested = (*inputs, group), True
@@ -105,8 +110,9 @@ class Replay:
             first_branch, first_opaque = self._first_callers.setdefault(key[:32], (branch, opaque))
             if first_branch is not branch and not all(map(_is_same, opaque, first_opaque)):
                 raise Failed(
-                    f"concurrent branches both run a step named {name!r} with the same arguments but another "
-                    "closure or object, so a replay could swap their results. Pass what differs as an "
+                    f"concurrent branches both run a step named {name!r} with the same arguments but with "
+                    "different closures or methods of different objects, so a replay could swap their "
+                    "results. Pass what differs as an "
                     "argument of the step, or give each step its own name.",
                     retry=False,
                 )
@@ -122,7 +128,11 @@ class Replay:
         return Call(key, name[:STEP_NAME_CHARS_MAX], position, branch)
 
     def identify_wait(self, name: str, *inputs: str) -> Call:
-        """Give a wait its key. Equal waits in concurrent branches differ by the calls that precede them."""
+        """Create the `Call` for a sleep, an approval or a wait for child tasks.
+
+        In concurrent code, the key also includes the previous call of the same asyncio task or thread. This
+        tells apart waits that are otherwise identical.
+        """
         is_ordered = current_branch() is self.main_branch or group_key.get()
         if not is_ordered or self._unresolved:
             self.allow_changes()
@@ -135,14 +145,18 @@ class Replay:
         return False
 
     def allow_changes(self) -> None:
-        """Accept a different path from here on, because the function has received a different result."""
+        """Stop raising `CodeChanged` for the rest of this run.
+
+        Use this when the task function may rightly make different calls than an earlier run did, for example
+        because a step has returned a new result.
+        """
         self._checks_changes = False
 
     def find(self, call: Call, key: str, recorded: Mapping[str, models.Step]) -> models.Step | None:
-        """Return the entry that is recorded under `key` for a call, or None if the call is new.
+        """Return the step recorded under `key`, or None if `call` is new.
 
         Raises:
-            CodeChanged: An earlier attempt made a different call at this position.
+            CodeChanged: An earlier attempt made a different call at the same point in the task function.
         """
         with self._lock:
             self._unresolved -= 1
@@ -171,5 +185,5 @@ class Replay:
 
 
 def _is_same(one: object, other: object) -> bool:
-    """Compare by identity, except that each access to a method creates a new, equal object."""
+    """Return True if two values are the same object, or are equal bound methods."""
     return one is other or (hasattr(one, "__self__") and one == other)

@@ -24,7 +24,11 @@ IDLE_ITERATIONS: Final = 20
 async def run_async(
     function: Callable[[TaskContext], Awaitable[Any]], worker: Context, *, rerun_changed: bool = False
 ) -> Any:
-    """Return the function's result, or the `Split`, `Park` or `Release` with which it waits."""
+    """Run an async task function and return its result.
+
+    If the function has to wait, return the instruction for the worker instead: `Split` (wait for child
+    tasks), `Park` (wait for input) or `Release` (sleep).
+    """
     execution = Execution(worker, rerun_changed=rerun_changed)
     waits = Waits(execution)
     context = TaskContext(execution, waits)
@@ -61,7 +65,10 @@ async def run_async(
 
 
 async def _until_blocked(main: asyncio.Task[Any], execution: Execution, waits: Waits) -> list[Pending]:
-    """Wait until the function has ended, or has only waits left. Return those waits."""
+    """Block until the task function ends or is blocked only by sleeps, approvals or child tasks.
+
+    Return what the function is waiting for, or an empty list if it has ended.
+    """
     assert execution.when_idle is not None
     while not main.done():
         await execution.when_idle.wait()
@@ -78,7 +85,11 @@ async def _until_blocked(main: asyncio.Task[Any], execution: Execution, waits: W
 def run_sync(
     function: Callable[[SyncTaskContext], Any], worker: Context, *, rerun_changed: bool = False
 ) -> Any:
-    """Return the function's result, or the `Split`, `Park` or `Release` with which it waits."""
+    """Run a synchronous task function and return its result.
+
+    If the function has to wait, return the instruction for the worker instead: `Split` (wait for child
+    tasks), `Park` (wait for input) or `Release` (sleep).
+    """
     execution = Execution(worker, rerun_changed=rerun_changed)
     waits = Waits(execution)
     context = SyncTaskContext(execution, waits)
@@ -100,9 +111,10 @@ def run_sync(
 async def _finish(
     execution: Execution, waits: Waits, pending: list[Pending], result: Any, error: BaseException | None
 ) -> tuple[Any, BaseException | None]:
-    """Record what is left, and return the handler's result and exception.
+    """Write the run's remaining journal entries, and return its final `(result, exception)`.
 
-    If the function had to wait, it was interrupted, so whatever it returned or raised is ignored.
+    If there are `pending` waits, the task function was stopped partway. `result` and `error` are then
+    replaced by the `Split`, `Park` or `Release` that makes the task wait.
     """
     if execution.interruption is not None and not isinstance(execution.interruption, Suspended):
         error = execution.interruption

@@ -1,4 +1,4 @@
-"""Translate a type annotation to the shape that validates it."""
+"""Build a `Shape`, which validates JSON and converts it to a Python value, from a type annotation."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _shapes: dict[tuple[Any, str], Shape] = {}
 
 
 def shape_of(hint: Any, namespace: Mapping[str, Any] | None = None) -> Shape:
-    """Return the shape of a type.
+    """Return the `Shape` that validates JSON and converts it to the type `hint`.
 
     Args:
         hint: The type.
@@ -214,7 +214,10 @@ class _Builder:
         return record
 
     def _fields(self, hint: Any, record: Record, names: abc.Iterable[str]) -> dict[str, Shape]:
-        """Return the shapes of a class's fields, each evaluated where it was declared."""
+        """Return a `Shape` (JSON validator) for each of the named fields of the class `hint`.
+
+        An inherited field's annotation is evaluated in the scope of the base class that declared it.
+        """
         self._started.append((hint, record))
         kind, shapes = get_origin(hint) or hint, {}
         variables = _variables_by_class(hint)
@@ -244,7 +247,10 @@ def _scalar(hint: Any) -> Shape:
 
 
 def _without_field_settings(note: Any) -> list[Any]:
-    """Reduce a Pydantic `Field` with an alias to its constraints. An alias works only in a model."""
+    """Strip the alias from a Pydantic `Field` annotation, keeping only its constraints.
+
+    Pydantic supports aliases only on the fields of a model. Other annotations are kept unchanged.
+    """
     has_alias = any(getattr(note, name, None) for name in ("validation_alias", "serialization_alias"))
     return note.metadata if has_alias else [note]
 

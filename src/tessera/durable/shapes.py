@@ -1,4 +1,4 @@
-"""Shapes: how JSON is validated and converted for each kind of type, and its JSON Schema.
+"""Shapes: objects that validate JSON, convert it to a Python type, and give the type's JSON Schema.
 
 msgspec and Pydantic each convert most types, but neither accepts the other's classes inside its own, and
 msgspec supports no union of dataclasses. Containers, unions and records are therefore traversed here.
@@ -20,14 +20,20 @@ Schema = dict[str, Any]
 
 
 class Shape:
-    """The shape of `Any`, which accepts all JSON unchanged. This is the base class of the other shapes."""
+    """Base class for objects that validate JSON and convert it to one Python type.
+
+    Used directly, it represents `Any` and accepts all JSON unchanged.
+    """
 
     def decode(self, data: Any) -> Any:
         """Convert plain JSON to a value, or raise `InvalidValue`."""
         return data
 
     def schema(self, outer: tuple[Shape, ...]) -> Schema:
-        """Return a JSON Schema without references. `outer` are the records that contain this shape."""
+        """Return the type's JSON Schema, with references inlined.
+
+        `outer` holds the enclosing types, so that a recursive type does not expand forever.
+        """
         return {}
 
 
@@ -124,7 +130,7 @@ class Dictionary(Shape):
 
 
 class Field(NamedTuple):
-    """A field of a record. `key` is its name in JSON."""
+    """A field of a dataclass, struct, `TypedDict` or tuple. `key` is the field's name in JSON."""
 
     name: str
     key: str
@@ -180,7 +186,11 @@ class Record(Shape):
 
 
 class Choice(Shape):
-    """A union. Of the members that accept the JSON, the first one that loses nothing is used."""
+    """A union type.
+
+    If several members accept the JSON, the first whose value encodes back to the same JSON is used. Failing
+    that, the member that preserves the most keys is used.
+    """
 
     def __init__(self, members: list[Shape]) -> None:
         self.members = members
@@ -215,7 +225,10 @@ class Alias(Shape):
 
 
 def _fit(value: object, data: Any) -> tuple[bool, int]:
-    """Rank a union's candidate: by whether it encodes to the same JSON, then by how much of it it keeps."""
+    """Score how well `value`, decoded by one member of a union, preserves the JSON `data`.
+
+    Return whether `value` encodes back to exactly `data`, and the number of keys that are preserved.
+    """
     try:
         encoded = plain_json(value)
     except InvalidValue:

@@ -1,8 +1,11 @@
 """Decide which exceptions from steps are replayed.
 
-A step that fails its task must run again on the retry. But if the function catches the exception and
-continues, for example with another model, every replay has to take the same path. Such a failure is recorded
-with the next entry, and is withdrawn if it turns out to end the attempt after all.
+A step whose exception fails the attempt must run again on the retry. But if the task function catches the
+exception and continues, for example with another model, every replay must raise the same exception to take
+the same path.
+
+A caught exception is therefore saved in the step journal along with the next write. If the exception later
+ends the attempt after all, a "withdrawn" marker is saved, so that the step runs again.
 """
 
 from __future__ import annotations
@@ -29,7 +32,11 @@ _MAIN_MODULES: Final = frozenset({"__main__", "__mp_main__"})  # a script also h
 
 @dataclass(eq=False)
 class Failure:
-    """An exception that a step raised in this run. `entry` is None once the failure is recorded."""
+    """An exception that a step raised in this run.
+
+    `entry` is the journal entry still to be written for the exception, or None once it has been handed over
+    for writing.
+    """
 
     key: str
     branch: object
@@ -38,7 +45,7 @@ class Failure:
 
 
 class StepFailures:
-    """The failures of one run of a task function. Safe to use from several threads."""
+    """The exceptions that steps raised in one run of a task function. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -47,14 +54,18 @@ class StepFailures:
         self._unhandled: list[Failure] = []  # no step has succeeded after them
 
     def add(self, failure: Failure) -> None:
-        """Note a failure that is about to be raised in the function."""
+        """Track a step's exception just before it is raised in the task function."""
         with self._lock:
             self._all.append(failure)
             self._unrecorded.append(failure)
             self._unhandled.append(failure)
 
     def before(self, call: Call) -> list[Failure]:
-        """Return the failures that the function must have caught in order to make this call."""
+        """Return the step exceptions that the task function caught before it made `call`.
+
+        Reaching `call` shows that they were caught. For a concurrent call, only exceptions from the same
+        asyncio task or thread count, plus any that it is currently handling.
+        """
         with self._lock:
             if call.position is not None or not self._unhandled:
                 return list(self._unhandled)
@@ -65,7 +76,7 @@ class StepFailures:
             ]
 
     def handled(self, failures: list[Failure]) -> list[Entry]:
-        """Mark failures as handled, and return the entries that have to be recorded for them."""
+        """Mark `failures` as caught by the task function, and return their unwritten journal entries."""
         if not failures:
             return []
         with self._lock:
@@ -73,13 +84,17 @@ class StepFailures:
             return _take_entries(failures)
 
     def unrecorded(self) -> list[Entry]:
-        """Return the entries of all failures that have not been recorded yet."""
+        """Remove and return the journal entries of all step exceptions that are not yet written."""
         with self._lock:
             failures, self._unrecorded = self._unrecorded, []
             return _take_entries(failures)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the entries to record when `error` ends the attempt, so that its causes run again."""
+        """Return the journal entries to write when `error` ends the attempt.
+
+        They mark as withdrawn the step exceptions that led to `error` or were never handled, so the retry
+        runs those steps again. Any exceptions that are not yet written follow.
+        """
         causes = {id(cause) for cause in _chain(error)}
         with self._lock:
             again = [item for item in self._all if id(item.error) in causes or item in self._unhandled]
@@ -105,7 +120,10 @@ def _chain(error: BaseException) -> Iterator[BaseException]:
 
 
 def standing_failures(recorded: Mapping[str, models.Step]) -> dict[str, str]:
-    """Return the keys of the failures to replay, by the key of the call that failed."""
+    """Map the key of each failed step to the journal key of its recorded exception.
+
+    A replay raises these exceptions again. Exceptions marked as withdrawn (to be retried) are left out.
+    """
     failed = (key for key, entry in recorded.items() if entry.error is not None)
     return {key.partition(FAILED)[0]: key for key in failed if key + _WITHDRAWN not in recorded}
 
@@ -119,7 +137,7 @@ def text_of(error: BaseException) -> str:
 
 
 def describe_error(error: BaseException) -> dict[str, Any]:
-    """Return what `rebuild_error` needs: the exception's classes, text, arguments and simple attributes."""
+    """Describe an exception as JSON: its classes, text, arguments and simple attributes."""
     fields = {name: getattr(error, name) for name in _OS_FIELDS} if isinstance(error, OSError) else {}
     fields = {name: value for name, value in fields.items() if value is not None} | vars(error)
     attributes = [(name, value) for name, value in fields.items() if _is_simple(value)]

@@ -32,7 +32,11 @@ CANCEL_MARGIN_SECONDS: Final = 1.0
 
 
 class Step:
-    """One call of `context.step`. Creating it fixes its identity, so create it before any `await`."""
+    """One call of `context.step`.
+
+    The constructor assigns the key under which the result is recorded. Identical steps are numbered in order
+    of creation, so create the step before any `await` lets concurrent code change that order.
+    """
 
     def __init__(
         self, execution: Execution, name: str, function: partial[Any], branch: object = None
@@ -60,11 +64,14 @@ class Step:
 
     @property
     def call(self) -> Call:
-        """The step's identity."""
+        """The step's journal key, name and position in the task function."""
         return self._call
 
     async def run(self) -> Any:
-        """Return the step's result. A synchronous function runs in its own thread."""
+        """Run the step and record its result, or return the result that is already recorded.
+
+        A synchronous step function runs in its own thread.
+        """
         execution = self._execution
         with execution.working():
             execution.check()
@@ -104,7 +111,7 @@ class Step:
         return result
 
     def run_blocking(self) -> Any:
-        """Return the step's result in a synchronous task function."""
+        """Run or replay the step from a synchronous task function, and return its result."""
         execution = self._execution
         if not execution.number:
             execution.blocking(execution.open())
@@ -125,7 +132,11 @@ class Step:
         return self._function if test is None else test.step_function(self._call.name, self._function)
 
     async def _expect_cancellation(self, entry: models.Step) -> None:
-        """Give a timeout or a race time to end the same way. A timeout may also cover earlier steps."""
+        """Replay a cancelled step by sleeping until it is cancelled again, for example by a timeout.
+
+        A timeout may have covered earlier steps too, so the sleep lasts as long as the whole earlier run did,
+        plus a margin. If no cancellation comes, this returns and the caller continues with the step.
+        """
         try:
             await asyncio.sleep(entry.detail["run_seconds"] + CANCEL_MARGIN_SECONDS)
         except asyncio.CancelledError as error:
@@ -151,7 +162,7 @@ class Step:
 
     @contextmanager
     def _running(self) -> Iterator[RunningStep]:
-        """Measure the step's function, and note its failure."""
+        """Context manager around the step's function that times it and tracks any exception."""
         execution, call = self._execution, self._call
         execution.check()
         with execution.interrupting():
@@ -186,7 +197,10 @@ class Step:
         execution.failures.add(Failure(key, call.branch, error, entry))
 
     def _convert(self, value: Any, step: RunningStep) -> tuple[list[Entry], Any]:
-        """Return the entries to record, and the value as every replay will see it."""
+        """Convert a step's return value for recording.
+
+        Return the journal entries to write, and the value decoded from JSON, as every replay will see it.
+        """
         execution = self._execution
         execution.latest_result = execution.number
         step.usage.complete_from(value)
@@ -197,8 +211,9 @@ class Step:
                 self._note_failure(error, step.usage.fields)
                 if type(value).__module__ == "tessera.durable.handle":  # which imports this module
                     raise Failed(
-                        f"use context.enqueue(task, ...) instead of step {step.name!r}: a handle cannot be "
-                        f"recorded. The step has already enqueued {value.task_id}; a retry would add another",
+                        f"step {step.name!r} returned a task handle, which cannot be recorded; use "
+                        "context.enqueue(task, ...) instead. The step has already enqueued "
+                        f"{value.task_id}; a retry would add another",
                         retry=False,
                     ) from None
                 raise Failed(
@@ -215,9 +230,10 @@ class Step:
 
 
 def _round_trip(value: Any, hint: Any) -> tuple[Any, Any, dict[str, Any]]:
-    """Return a result as JSON, its decoded copy, and what a replay needs to know about its type.
+    """Return a step's result as JSON, the copy decoded from that JSON, and any type details to record.
 
-    The result is already paid for, so if it does not match its annotation, its actual type is used.
+    If the result does not match `hint`, its actual type is used. Failing instead would discard work that may
+    have cost money, such as an LLM call.
     """
     if hint is not Any:
         with suppress(values.InvalidValue):
@@ -227,9 +243,10 @@ def _round_trip(value: Any, hint: Any) -> tuple[Any, Any, dict[str, Any]]:
 
 
 async def _in_thread(function: Callable[[], Any]) -> Any:
-    """Run a function in a new thread.
+    """Run a function in a new daemon thread, and await its result.
 
-    asyncio's pool would allow only a few concurrent model calls, and would delay the worker's shutdown.
+    This avoids `asyncio.to_thread`, whose small thread pool would limit concurrent LLM calls and delay the
+    worker's shutdown.
     """
     future: Future[Any] = Future()
 

@@ -41,7 +41,7 @@ NEW_QUEUE: Final = {
 
 
 class StoreSetup:
-    """One pass over a store, for one app."""
+    """Creates, updates and removes a store's queues, limits and schedules to match one app's code."""
 
     def __init__(
         self,
@@ -68,17 +68,21 @@ class StoreSetup:
         }
 
     def create_queue(self, name: str) -> None:
-        """Create a queue if it does not exist. Raise `NotFound` if the API key may not."""
+        """Create a queue if it does not exist.
+
+        If the API key lacks permission, raise `NotFound` with the command that an admin can run.
+        """
         if name not in self._queues:
             self._define_queue(name, is_needed=True)
         if self._missing:
             raise NotFound(_advice(f"queue {name} does not exist", self._missing))
 
     def apply(self, queues: Collection[str], served: Collection[str]) -> None:
-        """Set up the app's `queues` and those that a worker will serve, with their limits and schedules.
+        """Create or update the app's `queues`, limits and schedules in the store.
 
-        If the API key does not allow a change that concerns a `served` queue, raise `NotFound` for something
-        that is missing, and log a warning for something that differs.
+        `served` names the queues that a worker will claim from. The API key may lack permission for a change
+        that these queues need. In that case, a missing queue, limit or schedule raises `NotFound`, and one
+        with outdated settings logs a warning.
         """
         names = [*dict.fromkeys([*served, *queues])]
         recorded = targets.read_record(self._store)
@@ -105,7 +109,10 @@ class StoreSetup:
             log.warning("%s", _advice("the store's settings differ from the app's", self._different))
 
     def attempts(self, task: Declaration) -> dict[str, int]:
-        """Return a task's number of attempts in each queue whose `max_attempts` would allow more."""
+        """Return the task's attempt limit, by queue name, where it is below the queue's `max_attempts`.
+
+        The store would retry the task too often in these queues, so the worker enforces the limit.
+        """
         attempts = {name: task.attempts or usual for name, usual in self._usual_attempts.items()}
         return {
             name: attempts[name]
@@ -114,10 +121,11 @@ class StoreSetup:
         }
 
     def _cover_retries(self, name: str, recorded: list[Declared]) -> tuple[int, list[Declared]]:
-        """Return a `max_attempts` for a queue that covers every task, and a record entry if it is raised.
+        """Compute a `max_attempts` for the queue `name` that is high enough for every task's `retries`.
 
-        Tasks that declare no retries keep the number from before, and the queue returns to it once no task
-        needs more.
+        Return the number and a list. If the number had to be increased for this app, the list holds an entry
+        that remembers the original value. Tasks that declare no `retries` keep the original value, and the
+        queue returns to it once no task needs more.
         """
         target, current = Target(RETRIES, name, name), self._queues.get(name, DEFAULTS).max_attempts
         entries = [entry for entry in recorded if entry.target == target]
@@ -157,7 +165,10 @@ class StoreSetup:
     def _remove_stale(
         self, current: Mapping[Target, Settings], recorded: list[Declared] | None, queues: Collection[str]
     ) -> list[Declared]:
-        """Remove what the app no longer declares. Return the entries that the key may not remove."""
+        """Remove the limits and schedules that the app no longer declares.
+
+        Return the declarations that could not be removed because the API key lacks permission.
+        """
         remaining = []
         for target in sorted(current.keys() - self._wanted.keys()):
             entries = [entry for entry in recorded or () if entry.target == target]

@@ -1,7 +1,8 @@
-"""The limits and schedules that an app can declare: how each is read, defined and removed.
+"""Read, define and remove "targets": the limits and schedules that an app declares in code.
 
-A limit in the store does not say who set it. To tell a removed declaration from an operator's own setting,
-a record lists what each app has declared.
+When a declaration is deleted from the code, its limit or schedule must be removed from the store. Those that
+an operator created by hand must stay. To tell them apart, a record in the store lists what each app has
+declared.
 """
 
 from __future__ import annotations
@@ -26,7 +27,11 @@ Settings = dict[str, Any]
 
 
 class Target(NamedTuple):
-    """A task kind's limit, a shared limit, a schedule or a queue's retries. A shared limit has no queue."""
+    """Identifies a store setting that an app can declare, such as a limit or a schedule.
+
+    `form` is "limit" (on a task kind), "shared limit", "schedule" or "retries" (a queue's `max_attempts`).
+    `queue` is empty for a shared limit.
+    """
 
     form: str
     name: str
@@ -39,7 +44,7 @@ class Target(NamedTuple):
 
 
 class Declared(msgspec.Struct, frozen=True):
-    """An entry in the record: an app has declared a target with these settings."""
+    """A stored note that the app `owner` has declared a limit, schedule or retry count with `settings`."""
 
     target: Target
     owner: str
@@ -47,7 +52,11 @@ class Declared(msgspec.Struct, frozen=True):
 
 
 def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dict[Target, Settings]:
-    """Return the schedules that the key can see, and the limits of some queues and shared resources."""
+    """Read the current settings of limits and schedules from the store.
+
+    This covers the limits in `queues`, the shared limits on `resources`, and every schedule that the API key
+    can see.
+    """
     found = {
         Target(SCHEDULE, each.name, _task(each)["queue"]): {
             "task": _task(each),
@@ -67,18 +76,18 @@ def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dic
 
 
 def are_same(first: Settings | None, second: Settings) -> bool:
-    """Return True if two targets' settings differ at most in whether they spell out a default."""
+    """Return True if two limits or schedules have equal settings once defaults are filled in."""
     return first is not None and _normal(first) == _normal(second)
 
 
 def is_named_like_declared(target: Target, settings: Settings, queues: Collection[str]) -> bool:
-    """Return True for a schedule in one of the queues that has the name which an app would give it."""
+    """Return True if `target` is a schedule in one of `queues` and has an app-style name, "QUEUE.KIND"."""
     is_candidate = target.form == SCHEDULE and target.queue in queues
     return is_candidate and target.name == f"{target.queue}.{settings['task']['kind']}"
 
 
 def define(store: Tessera, target: Target, settings: Settings, current: Settings | None) -> None:
-    """Create or update a target. A paused schedule stays paused."""
+    """Create or update a limit or schedule in the store. A paused schedule stays paused."""
     if target.form == LIMIT:
         store.define_limit(target.queue, kind=target.name, **settings)
     elif target.form == SHARED_LIMIT:
@@ -90,7 +99,7 @@ def define(store: Tessera, target: Target, settings: Settings, current: Settings
 
 
 def remove(store: Tessera, target: Target) -> None:
-    """Remove a target. Another worker may have done so already."""
+    """Remove a limit or schedule from the store. Do nothing if it is already gone."""
     with suppress(NotFound):
         if target.form == LIMIT:
             store.define_limit(target.queue, kind=target.name)
@@ -101,7 +110,7 @@ def remove(store: Tessera, target: Target) -> None:
 
 
 def define_command(target: Target, settings: Settings) -> str:
-    """Return the shell command that does what `define` does."""
+    """Return the `tessera` shell command that creates or updates a limit or schedule."""
     if target.form == LIMIT:
         return command("limits define", target.queue, kind=target.name, **settings)
     if target.form == SHARED_LIMIT:
@@ -111,7 +120,7 @@ def define_command(target: Target, settings: Settings) -> str:
 
 
 def remove_command(target: Target) -> str:
-    """Return the shell command that does what `remove` does."""
+    """Return the `tessera` shell command that removes a limit or schedule."""
     if target.form == LIMIT:
         return command("limits define", target.queue, kind=target.name)
     return command("limits unshare" if target.form == SHARED_LIMIT else "schedules remove", target.name)
@@ -128,7 +137,10 @@ def command(words: str, *arguments: str, **options: Any) -> str:
 
 
 def read_record(store: Tessera) -> list[Declared] | None:
-    """Return what all apps have declared, or None if the API key lacks the `store` scope."""
+    """Read the stored list of the limits and schedules that all apps have declared.
+
+    Return None if the API key lacks the `store` scope.
+    """
     try:
         return _versioned_record(store)[0]
     except (Forbidden, ScopeDenied):
@@ -136,7 +148,10 @@ def read_record(store: Tessera) -> list[Declared] | None:
 
 
 def write_record(store: Tessera, replaces: Callable[[Declared], bool], entries: list[Declared]) -> None:
-    """Replace one app's entries in the record."""
+    """Update the stored list of the limits and schedules that apps have declared.
+
+    Existing entries for which `replaces` returns True are dropped, and `entries` are added.
+    """
     while True:
         before, version = _versioned_record(store)
         after = [entry for entry in before if not replaces(entry)] + entries

@@ -93,7 +93,7 @@ class Task(Generic[P, R]):
         return self._declaration.function
 
     def options(self, **given: Unpack[CallOptions]) -> Task[P, R]:
-        """Return the same task with options for the calls that are made through it.
+        """Return a copy of this task that is enqueued with the given options.
 
         Args:
             **given: Any of the following. Durations are seconds or a `timedelta`.
@@ -106,7 +106,7 @@ class Task(Generic[P, R]):
                 priority: From -1,000 to 1,000. Higher priorities start first.
                 uses: The limits or resources that the task uses, instead of the declared ones.
                 alone: Resources on which the task holds an exclusive lock while it runs.
-                effect_class: What the task may change, as for `Tessera.enqueue`.
+                effect_class: The task's allowed side effects, such as "read" or "write-repo".
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
                 unique_for: How long a task that has succeeded still counts as a duplicate.
 
@@ -126,7 +126,8 @@ class Task(Generic[P, R]):
         options.check_request(models.TaskSpec, where, brief={}, **task._fields)
         if declared.limit and task._fields["queue"] != declared.queue:
             raise ValueError(
-                f"{where}: at_once and per_minute apply only in queue {declared.queue}. For a limit across "
+                f"{where}: `queue` cannot be changed, because the task's at_once and per_minute apply only "
+                f"in queue {declared.queue}. For a limit across "
                 "queues, use app.limit"
             )
         return task
@@ -136,14 +137,15 @@ class Task(Generic[P, R]):
 
         Args:
             *args: The function's arguments, without the context.
-            **kwargs: Its keyword arguments. Those of `options` work too, unless the function has a parameter
-                of that name, but type checkers reject them.
+            **kwargs: The function's keyword arguments. Options such as `priority` are also accepted if the
+                function has no parameter of that name, but only `Task.options` passes type checking.
 
         Returns:
             A handle for the new task, or for the existing one with the same `task_id` or unique key.
 
         Raises:
-            InvalidValue: An argument does not match its annotation, or would not arrive unchanged.
+            InvalidValue: An argument does not match its annotation, or would be altered by storing it as
+                JSON.
             TypeError: An argument is missing or unknown.
             IdempotencyConflict: The `task_id` belongs to a call of another function or with other arguments.
             TesseraError: The store rejected the task, for example because the arguments exceed 1 MiB.
@@ -161,7 +163,8 @@ class Task(Generic[P, R]):
             A handle, which can be awaited for the result.
 
         Raises:
-            InvalidValue: An argument does not match its annotation, or would not arrive unchanged.
+            InvalidValue: An argument does not match its annotation, or would be altered by storing it as
+                JSON.
             IdempotencyConflict: The `task_id` belongs to a call of another function or with other arguments.
         """
         return await asyncio.to_thread(self._send_one, self._spec_of_call(args, kwargs))
@@ -211,7 +214,7 @@ class Task(Generic[P, R]):
         return Handle(self, task_id)
 
     def child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-        """Describe a call as a child for `Split`. `context.call` and `context.map` use this.
+        """Build the fields of a child task that calls this function, for `context.call` and `map`.
 
         Args:
             args: The function's arguments, without the context.
@@ -221,7 +224,8 @@ class Task(Generic[P, R]):
             The child's fields. A declared `unique` or `cancel_after` does not apply to a child.
 
         Raises:
-            InvalidValue: The arguments are not valid, or a child cannot have one of the options.
+            InvalidValue: The arguments are not valid, or an option that children do not support was set with
+                `Task.options`: `delay`, `cancel_after`, `unique_key`, `unique_for` or `depends_on`.
         """
         if unsupported := [name for name in _NOT_FOR_CHILDREN if name in self._options]:
             raise InvalidValue("a child task cannot have this option").inside(unsupported[0])
@@ -247,14 +251,22 @@ class Task(Generic[P, R]):
         return cast(R, self._declaration.parameters.result(data))
 
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
-        """Return a title for a call with lists and no text, which the store would name after one item."""
+        """Return a `title` field that gives the sizes of list arguments, such as "index (docs: 120)".
+
+        Without a title, the store would name the task after one item of a list. Return an empty dict if there
+        is a string argument or no list argument.
+        """
         sizes = [f"{name}: {len(value):,}" for name, value in brief.items() if isinstance(value, list)]
         if not sizes or any(isinstance(value, str) for value in brief.values()):
             return {}
         return {"title": f"{self.name} ({', '.join(sizes)})"[:TITLE_CHARS_MAX]}
 
     def _enqueuer(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[str]:
-        """Validate a call, and return the function for a step that enqueues it exactly once."""
+        """Validate the arguments, and return a step function that enqueues the task.
+
+        Unless a `task_id` was given, it is derived from the step's idempotency key. Running the step again
+        therefore creates no duplicate.
+        """
         spec = self._spec_of_call(args, kwargs)
 
         def enqueue(*identity: object) -> str:
@@ -282,7 +294,10 @@ class Task(Generic[P, R]):
         return handle
 
     def _difference(self, task_id: str, brief: Mapping[str, Any]) -> str | None:
-        """Describe how a stored task differs from a call. Return None if it does not, or cannot be read."""
+        """Describe how the stored task `task_id` differs from a call of this function with `brief`.
+
+        Return None if they match, or if the stored task cannot be read.
+        """
         store, parameters = self._app.store, self._declaration.parameters
         with suppress(NotFound, Forbidden, ScopeDenied):
             view = store.task(task_id)
@@ -297,7 +312,10 @@ class Task(Generic[P, R]):
 
     def _send_many(self, items: Iterable[Any]) -> list[Handle[R]]:
         if shared := self._options.keys() & {"task_id", "unique_key"}:
-            raise ValueError(f"task {self.name}: several tasks cannot share a {min(shared)}; use enqueue")
+            raise ValueError(
+                f"task {self.name}: several tasks cannot share a {min(shared)}; use enqueue once per task, "
+                "each with its own value"
+            )
         specs: list[dict[str, Any]] = []
         for item in items:
             try:
@@ -320,7 +338,7 @@ class Task(Generic[P, R]):
         return spec
 
     def _key(self, value: object) -> str:
-        """Return a unique key that no other function's tasks can hold."""
+        """Build a `unique_key` from `value`, prefixed with the task's name to avoid collisions."""
         if isinstance(value, str) and _READABLE_KEY.fullmatch(value):
             return f"{self.name}:{value}"
         digest, opaque = values.fingerprint(value)

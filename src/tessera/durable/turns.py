@@ -1,9 +1,10 @@
-"""Hand outcomes to concurrent branches one at a time, and in the same order on every replay.
+"""Deliver the results of concurrent steps one at a time, in the same order on every replay.
 
-Otherwise a replay could pick another winner of a race, or swap the results of equal steps in two branches.
+Otherwise a replay could pick a different winner of a race, or swap the results of two identical steps.
 
-Each outcome records its rank. The lowest waiting rank is delivered after a few iterations of the event loop,
-so changed code cannot hang on a rank that never comes.
+Each result is recorded with its "turn", its place in the order of finishing. After a few iterations of the
+event loop, the waiting result with the lowest turn is delivered. Missing turns are skipped, because changed
+code may never ask for them and the replay would hang.
 
 Why: docs/decisions/durable.md
 """
@@ -21,7 +22,10 @@ Turn = tuple[int, int]  # the run in which an outcome arrived, and its rank in t
 
 
 class Turns:
-    """The outcomes that are waiting to be handed over. An unclaimed turn does not delay later ones."""
+    """A priority queue that lets concurrent steps return one at a time, in their recorded order.
+
+    A step's place in that order is its "turn". A turn that no step is waiting for is skipped.
+    """
 
     def __init__(self) -> None:
         self._waiting: list[tuple[Turn, int, asyncio.Future[None], asyncio.Future[Any] | None]] = []
@@ -29,7 +33,10 @@ class Turns:
         self._releasing: asyncio.Task[None] | None = None
 
     async def wait(self, turn: Turn, request: asyncio.Future[Any] | None = None) -> None:
-        """Return once earlier turns have been taken and `request` is done. Raise its exception, if any."""
+        """Block until the waiting steps with a lower `turn` have returned and `request` is done.
+
+        If `request` fails, raise its exception.
+        """
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         heapq.heappush(self._waiting, (turn, next(self._arrivals), released, request))
         if self._releasing is None:
@@ -52,6 +59,6 @@ class Turns:
         self._releasing = None
 
     async def close(self) -> None:
-        """Wait for requests that are still in flight."""
+        """Wait until every queued step has been released and its store request has finished."""
         if self._releasing is not None:
             await self._releasing

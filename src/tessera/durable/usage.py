@@ -1,4 +1,4 @@
-"""What the code inside a running step can see and report: its idempotency key, tokens and cost."""
+"""The running step's idempotency key, and the LLM tokens and cost that it reports."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Usage:
     def add(
         self, usd: float | None, model: str | None, input_tokens: int | None, output_tokens: int | None
     ) -> None:
-        """Add one model call. The step keeps the name of the last model."""
+        """Add one LLM call's tokens and cost. Only the last model's name is kept."""
         amounts = (
             ("cost_usd", usd, float),
             ("input_tokens", input_tokens, int),
@@ -35,7 +35,7 @@ class Usage:
             self.fields["model"] = model[:MODEL_CHARS_MAX]
 
     def complete_from(self, response: object) -> None:
-        """Take what was not reported from a response in the format of OpenAI's or Anthropic's API."""
+        """Fill in missing token counts and the model's name from an OpenAI or Anthropic API response."""
         if (usage := _part(response, "usage")) is None:
             return
         for name, alias in (("input_tokens", "prompt_tokens"), ("output_tokens", "completion_tokens")):

@@ -3,9 +3,13 @@
 A value that silently comes back changed would make a replay differ from the first run. Every value is
 therefore decoded again as soon as it is encoded, and rejected unless the copy equals the original.
 
-A copy may differ in these ways only: a tuple is a list unless its type says otherwise, a subclass of a plain
-type such as dict is that type, a time zone is a fixed offset, and Pydantic considers every field set. Briefs
-and outputs also have their keys sorted.
+The copy may differ only in these ways:
+
+- A tuple becomes a list, unless it is annotated as a tuple.
+- A subclass of a plain type, such as dict, becomes that plain type.
+- A time zone becomes a fixed offset.
+- Pydantic treats every field as explicitly set.
+- Dict keys in a task's input and output are sorted.
 """
 
 from __future__ import annotations
@@ -49,10 +53,11 @@ def to_json(value: object, hint: Any = Any) -> Any:
 
     Args:
         value: The value.
-        hint: Its type. `Any` stands for `resolve(describe(value))`, so restore the value with that type.
+        hint: The value's type. With `Any`, the type is inferred from the value, and `from_json` needs that
+            inferred type, which is `resolve(describe(value))`.
 
     Raises:
-        InvalidValue: The value does not match the type, or would not come back unchanged.
+        InvalidValue: The value does not match the type, or would be altered by the conversion.
     """
     return round_trip(value, _shape(resolve(describe(value)) if hint is Any else hint))[0]
 
@@ -67,7 +72,7 @@ def from_json(data: Any, hint: Any) -> Any:
 
 
 def decode(data: Any, shape: Shape) -> Any:
-    """Validate plain JSON and convert it to a value of the given shape, or raise `InvalidValue`."""
+    """Validate plain JSON and convert it to the type that `shape` describes, or raise `InvalidValue`."""
     try:
         return shape.decode(data)
     except RecursionError:
@@ -91,10 +96,10 @@ def round_trip(value: object, shape: Shape) -> tuple[Any, Any]:
 
 
 def schema_of(hint: Any) -> dict[str, Any]:
-    """Return a type's JSON Schema without references, as `park` requires.
+    """Return the JSON Schema for answers of type `hint`, with references inlined.
 
-    The schema omits what `park` cannot check, such as the inner levels of a recursive type, so validate an
-    answer with `from_json` as well. It rejects unknown fields unless the type allows them, because a
+    The schema omits what the store cannot check, such as the inner levels of a recursive type, so validate an
+    answer with `from_json` as well. The schema rejects unknown fields unless the type allows them, because a
     misspelled optional field would otherwise get its default.
 
     Raises:
@@ -121,11 +126,11 @@ def return_hint(function: Callable[..., Any]) -> Any:
 
 
 def fingerprint(value: object) -> tuple[str, list[object]]:
-    """Return a digest of a value that is the same in every process, and for the value's round trip.
+    """Hash a value. The hash is the same in every process, and after a round trip through JSON.
 
     Returns:
-        The digest in hex, and the objects inside the value that cannot be encoded, such as clients and
-        secrets. These count only by the name of their type.
+        The hash in hex, and the objects inside the value that cannot be encoded, such as clients and secrets.
+        For these objects, only the type's name is hashed.
     """
     opaque: list[object] = []
     text = msgspec.json.encode(_outline(value, opaque, set()))
@@ -158,19 +163,26 @@ def _compare(value: Any, copy: Any) -> None:
         return
     if _family(value) is not _family(copy):
         raise InvalidValue(
-            f"{type(value).__name__} would come back as {type(copy).__name__}. Annotate it with its exact "
+            f"{type(value).__name__} would come back as {type(copy).__name__} after being stored as JSON. "
+            "Annotate it with its exact "
             "type, and give similar classes in a union a Literal field that distinguishes them"
         )
     if (members := _members(value)) is None:
         # Equal times can have different offsets, and NaN is a decimal that does not equal itself.
         if not _equals(value, copy) and repr(value) != repr(copy):
-            raise InvalidValue("would come back changed. Check its type, validators and serializers")
+            raise InvalidValue(
+                "would come back changed after being stored as JSON. Check its type, validators "
+                "and serializers"
+            )
         return
     copied = _members(copy) or {}
     for step in (*members, *copied.keys() - members.keys()):
         try:
             if step not in copied or step not in members:
-                raise InvalidValue("would be lost or renamed. Declare it, and the type of a dict's keys")
+                raise InvalidValue(
+                    "would be lost or renamed when stored as JSON. Declare this field in "
+                    "its class, or annotate the dict's key type, as in dict[int, str]"
+                )
             _compare(members[step], copied[step])
         except InvalidValue as error:
             raise error.inside(step) from None
@@ -186,7 +198,10 @@ def _equals(value: Any, copy: Any) -> bool:
 
 
 def _family(value: object) -> type:
-    """Return the class that a value's copy must share. Interchangeable classes have the same family."""
+    """Return the class by which a value is compared with its copy after a JSON round trip.
+
+    Interchangeable classes give the same result: for example, `list` for both lists and tuples.
+    """
     kind = type(value)
     if kind in _SEQUENCES:
         return list
@@ -213,7 +228,10 @@ def _members(value: Any) -> Mapping[Any, Any] | None:
 
 
 def _outline(value: Any, opaque: list[object], outer: set[int]) -> Any:
-    """Return a value as JSON in which equal values are written in the same way."""
+    """Convert a value to canonical JSON data for hashing, so that equal values give equal JSON.
+
+    Objects that cannot be encoded are appended to `opaque`.
+    """
     kind = type(value)
     if kind is str:
         return value if value.isascii() else value.encode(errors="backslashreplace").decode()
@@ -242,7 +260,7 @@ def _outline(value: Any, opaque: list[object], outer: set[int]) -> Any:
 
 
 def _closed(schema: Any) -> Any:
-    """Forbid unknown fields in each object that lists its fields and says nothing about others."""
+    """Make `additionalProperties` default to false in every object schema that has `properties`."""
     if isinstance(schema, list):
         return [_closed(item) for item in schema]
     if not isinstance(schema, dict):
@@ -255,7 +273,7 @@ def _closed(schema: Any) -> Any:
 
 
 def _without_backtracking(schema: Any) -> Any:
-    """Remove the patterns that `park` rejects because they use lookaround."""
+    """Remove regex `pattern`s that use lookaround from a JSON Schema, because the store rejects them."""
     if isinstance(schema, list):
         return [_without_backtracking(item) for item in schema]
     if not isinstance(schema, dict):

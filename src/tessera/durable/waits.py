@@ -1,7 +1,8 @@
-"""Sleeps, approvals and child tasks: waits that end the lease instead of holding a worker.
+"""Waits: the sleeps, approvals and child tasks for which a task function can pause.
 
-Each wait first checks whether it is already over. If not, it stays pending, and `outcome` turns the pending
-waits into one `Split`, `Park` or `Release`. The function is replayed when the task is claimed again.
+A wait that has not finished ends the lease, so that the worker is free for other tasks. The task is then
+split (to wait for children), parked (to wait for input) or released with a delay (to sleep). The task
+function is replayed when the task is claimed again.
 """
 
 from __future__ import annotations
@@ -54,7 +55,10 @@ class Question(Struct, frozen=True):
 
 
 class Children(Struct, frozen=True):
-    """A pending call or map. `missing` are the children that have not been created yet."""
+    """A pending wait for child tasks, from `context.call` or `context.map`.
+
+    `missing` holds the children that have not been created yet.
+    """
 
     missing: Sequence[Mapping[str, Any]]
 
@@ -64,7 +68,10 @@ PENDING: Final = (Timer, Question, Children)
 
 
 class Waits:
-    """The waits of one run. A coroutine here returns the wait's result, or a `Pending` value."""
+    """Tracks the sleeps, approvals and child tasks that one run of a task function waits for.
+
+    `sleep`, `approval` and `children` return the result if it is ready, and otherwise a `Pending` value.
+    """
 
     def __init__(self, execution: Execution) -> None:
         self.pending: dict[str, Pending] = {}
@@ -74,19 +81,26 @@ class Waits:
         self._children: asyncio.Task[dict[str, models.ChildResult]] | None = None
 
     def identify(self, name: str, *inputs: str) -> Call:
-        """Fix a wait's identity. Call this before any `await`."""
+        """Assign the journal key under which a sleep, approval or wait for children is recorded.
+
+        Keys depend on the order of calls, so call this before any `await` lets concurrent code run.
+        """
         self._execution.check()
         with self._execution.interrupting():
             if (step := running_step.get()) is not None:
                 raise Failed(
-                    f"step {step.name!r} cannot wait for {name!r}, because the step would then run again. "
+                    f"step {step.name!r} cannot wait for {name!r}, because waiting suspends the task and "
+                    "the unfinished step would then run again. "
                     "Wait in the task function, between steps.",
                     retry=False,
                 )
             return self._execution.replay.identify_wait(name, *inputs)
 
     async def _begin(self, call: Call, kind: str, **fields: Any) -> Any:
-        """Return the output that was recorded when the wait began. Record it if the wait is new."""
+        """Record that a wait has started, unless an earlier run already did.
+
+        Return the `output` from the first recording, such as a sleep's wake-up time.
+        """
         execution = self._execution
         await execution.open()
         if (entry := execution.find(call)) is not None:
@@ -95,12 +109,18 @@ class Waits:
         return fields.get("output")
 
     def _end(self, call: Call) -> None:
-        """Note that the function has a result that may depend on the failures it has caught."""
+        """Mark the step exceptions that the task function caught before this wait as handled.
+
+        The wait's result may depend on the path taken after those exceptions, so replays must raise them too.
+        """
         failures = self._execution.failures
         self._execution.deferred += failures.handled(failures.before(call))
 
     async def take_turn(self, call: Call) -> None:
-        """Let a wait that is over end at the same point among concurrent branches as it first did."""
+        """Delay the return of a finished wait, so that concurrent calls finish in their original order.
+
+        The first run records the order, and replays follow it.
+        """
         execution, key = self._execution, f"{call.key}:end"
         if (entry := execution.journal.recorded.get(key)) is not None:
             await execution.take_turn(entry.detail)
@@ -110,21 +130,25 @@ class Waits:
             await execution.take_turn(detail)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the entries that make a requeue ask again, if an approval's timeout ends the task."""
+        """Return journal entries that discard the approval timeouts contained in `error`.
+
+        If the task is later requeued, it then asks its question again instead of replaying the timeout.
+        """
         parks = [park for timeout, park in self._timeouts.items() if timeout in leaves(error)]
         return [{"key": f"{_EXPIRED}{park}", "name": "retry", "kind": "internal"} for park in parks]
 
     async def sleep(self, call: Call, seconds: float) -> Timer | None:
-        """Check whether a sleep is over."""
+        """Return None if the sleep is over, or else a `Timer` with the wake-up time."""
         now_us = self._execution.now_us
         until_us = now_us() + round(seconds * SECOND_US)
         until_us = await self._begin(call, "sleep", output=until_us, duration_seconds=seconds)
         return Timer(until_us) if now_us() < until_us else None
 
     async def approval(self, call: Call, text: str, hint: Any, timeout: float | None, since_run: int) -> Any:
-        """Return the answer, or an `ApprovalTimeout`, or the question to ask.
+        """Return an approval's answer, an `ApprovalTimeout`, or the `Question` that must still be asked.
 
-        Answers from before the run `since_run` are ignored, because an earlier step has a new result since.
+        Answers to questions asked before run number `since_run` are ignored. A step has produced a new result
+        since then, so those answers may be about outdated data.
         """
         await self._begin(call, "internal")
         new_deadline_us = None if timeout is None else self._execution.now_us() + round(timeout * SECOND_US)
@@ -153,10 +177,10 @@ class Waits:
 
     @cached_property
     def _parks(self) -> dict[str, list[tuple[dict[str, Any], Any]]]:
-        """Each approval's parks with their inputs, oldest first.
+        """The times that the task waited for each approval, with the answers, by approval key.
 
-        A park is announced in the journal before it happens. If a crash comes in between, a later
-        announcement with the same number replaces it.
+        Each list is oldest first. A wait is numbered and written to the journal before the task parks (waits
+        for input). If a crash comes in between, a later entry with the same number replaces it.
         """
         entries = self._execution.journal.recorded.values()
         parks = {entry.output["park"]: entry.output for entry in entries if entry.key.startswith(_PARK)}
@@ -167,7 +191,7 @@ class Waits:
         return by_key
 
     def name_children(self, task: Task[..., Any], children: list[dict[str, Any]]) -> tuple[Call, list[str]]:
-        """Fix the identity of a call or map, and return a key for each child."""
+        """Assign journal keys to a wait for child tasks. Return its `Call` and a key for each child."""
         briefs = [values.fingerprint(child["brief"])[0] for child in children]
         call = self.identify(task.name, digest(*briefs))
         return call, [self._execution.replay.unique_key("child", task.name, brief) for brief in briefs]
@@ -175,7 +199,7 @@ class Waits:
     async def children(
         self, call: Call, task: Task[..., Any], children: list[dict[str, Any]], keys: list[str]
     ) -> list[Any] | Children:
-        """Return each child's result or `TaskFailed`, once all have ended."""
+        """Return each child's result or `TaskFailed`, or a pending `Children` until all have ended."""
         await self._begin(call, "internal")
         if self._children is None:
             self._children = asyncio.create_task(self._read_children())
@@ -217,7 +241,11 @@ class Waits:
         return await held.link.store.child_results(held.lease.task_id, after=after, limit=limits.PAGE_MAX)
 
     def outcome(self, pending: Sequence[Pending]) -> Split | Park | Release:
-        """Return how to end the lease. Children come first, then one question at a time, then sleeps."""
+        """Choose how the worker ends the lease so that the task waits for everything in `pending`.
+
+        Return a `Split` if there are child tasks to create. Otherwise return a `Park` for the first open
+        question. With neither, return a `Release` that delays the task until the earliest wake-up time.
+        """
         now_us = self._execution.now_us()
         maps = [wait for wait in pending if isinstance(wait, Children)]
         if wave := _wave(maps):
@@ -254,7 +282,7 @@ class Waits:
 
 
 def _wave(maps: list[Children]) -> list[Mapping[str, Any]]:
-    """Return as many of the missing children as fit in one request."""
+    """Return the next batch of child tasks to create, limited to what fits in one store request."""
     wave: list[Mapping[str, Any]] = []
     size = 0
     for child in islice((child for wait in maps for child in wait.missing), CHILDREN_PER_WAVE_MAX):

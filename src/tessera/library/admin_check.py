@@ -7,7 +7,7 @@ from tessera.library import Tessera
 
 
 def is_admin(store: Tessera) -> bool:
-    """Return True if the store has an admin key or needs none. Only then can it list keys."""
+    """Return True if `store` was opened with admin permission, which is tested by listing API keys."""
     try:
         store.keys_page(limit=1)
     except (Forbidden, ScopeDenied):

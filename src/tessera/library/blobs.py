@@ -27,7 +27,8 @@ class BlobMethods:
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: Mark the blob as the content of an object. Retention then removes the blob together
+            for_object: Mark the blob as the content of an object (a versioned file in a bucket). Retention
+                then removes the blob together
                 with the last object version that uses it. Used when importing an export.
 
         Returns:
@@ -59,7 +60,7 @@ class BlobMethods:
         return _joined(self.blob_content(sha256, start, stop))
 
     def blob_content(self, sha256: str, start: int | None = None, stop: int | None = None) -> models.Content:
-        """Read a blob like `get_blob`, but as chunks with metadata.
+        """Read a blob or a byte range of it, as chunks with metadata.
 
         Args:
             sha256: The hash returned by `put_blob`.
@@ -196,7 +197,7 @@ class BlobMethods:
         start: int | None = None,
         stop: int | None = None,
     ) -> models.Content:
-        """Read an object like `get_object`, but as chunks with metadata.
+        """Read an object (a versioned file) or a byte range of it, as chunks with metadata.
 
         Args:
             bucket: The bucket's name.

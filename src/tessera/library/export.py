@@ -65,7 +65,7 @@ class ExportMethods:
                 that call while the response's `left` is True.
             queues: The queues that `finish` applies to. Defaults to all.
             conflicts: The `conflicts` returned by earlier calls: names that the store already uses for
-                different data.
+                different data. Entries that belong to these names are skipped.
 
         Returns:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.

@@ -164,7 +164,7 @@ class HandoverMethods:
     ) -> models.Questions:
         """List one page of questions with their answers, oldest first.
 
-        The questions of parked tasks are included.
+        This includes the questions of parked tasks (tasks waiting for input).
 
         Args:
             task_id: Only questions about this task.
@@ -204,7 +204,7 @@ class HandoverMethods:
     def set_instructions(self, queue: str, text: str, *, kind: str | None = None) -> models.Instructions:
         """Set standing instructions for a queue's workers. Requires admin permission.
 
-        Each worker receives the text once, in the handover of its next lease.
+        Each worker receives the text once, in `lease.handover` of the next task that it claims.
 
         Args:
             queue: The queue's name.

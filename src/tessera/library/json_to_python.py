@@ -35,7 +35,7 @@ def with_values(response: Any) -> Any:
 
 @cache
 def _nested(model: type) -> tuple[str, ...]:
-    """Return the names of a model's fields that may contain JSON documents.
+    """Return the names of a response struct's fields that may contain JSON documents.
 
     This compares type annotations as strings. Evaluating them would take longer than a CLI command's whole
     request.

@@ -27,11 +27,12 @@ class KeyMethods:
                 kinds: The task kinds that the key can access. Default: `["*"]` (all).
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
-                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
-                    claims). Default: none.
+                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
+                    (claiming a workspace's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The workspace of a key with the "agent:runtime" scope.
-                approval: An approval from `issue_approval`. Required for the "public" effect class.
+                approval: An approval from `issue_approval`. Required if `effect_classes` includes "public"
+                    (side effects that are visible to the outside world).
 
         Returns:
             The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.
@@ -47,7 +48,7 @@ class KeyMethods:
         return self._call("issue_key", **body)
 
     def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
-        """Approve the creation of one API key with the "public" effect class.
+        """Approve the creation of one API key that permits "public" side effects, such as publishing.
 
         The approval is valid for one hour, for a single use, and only for exactly these permissions.
 
@@ -57,8 +58,8 @@ class KeyMethods:
                 kinds: The task kinds that the key can access. Default: `["*"]` (all).
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
-                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
-                    claims). Default: none.
+                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
+                    (claiming a workspace's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The workspace of a key with the "agent:runtime" scope.
 

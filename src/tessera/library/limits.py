@@ -70,11 +70,12 @@ class LimitMethods:
     def define_shared_limit(
         self, resource: str, at_once: int | None = None, per_minute: int | None = None
     ) -> models.SharedLimit:
-        """Limit a resource across all queues, such as a provider's account, and share its pauses.
+        """Set a concurrency or rate limit on a resource, such as a provider's account, in all queues.
 
-        The limit also covers queues that are defined later. Existing leases continue, and count towards it.
-        Limits of single queues apply as well. This replaces any earlier shared limit with the same name.
-        Requires admin permission for all queues.
+        Pausing the resource in one queue (see `pause_starts`) then pauses it in all queues. The limit also
+        covers queues that are defined later. Existing leases continue, and count towards it. Limits of single
+        queues apply as well. This replaces any earlier shared limit with the same name. Requires admin
+        permission for all queues.
 
         Args:
             resource: The resource that tasks name in `uses`. A pattern such as "account:*" gives each
@@ -110,14 +111,14 @@ class LimitMethods:
         """Get the limits that apply across all queues.
 
         Args:
-            resource: Return only the limit that applies to this name or pattern, without usage. Any key can
-                do this. The whole list requires admin permission for all queues.
+            resource: Return only the limit that applies to this name or pattern, and omit current usage. Any
+                API key can do this. The whole list requires admin permission for all queues.
             limit: The maximum number of resources per page, up to 1,000.
             after: The `next` cursor of the previous page.
 
         Returns:
-            The `limits` and the `next` cursor. `used` has the total leases and the pause of each shared
-            resource that is in use or paused.
+            The `limits` and the `next` cursor. `used` lists each shared resource that is in use or paused,
+            with its number of leased tasks and the end of any pause.
         """
         return self._call("shared_limits", resource=resource, limit=limit, after=after)
 

@@ -1,4 +1,7 @@
-"""`Tessera` methods for workspaces (tenants) and lite claims (claims decided by an ordered log)."""
+"""`Tessera` methods for workspaces (tenants) and lite claims.
+
+In a lite claim, agents post their claims to an ordered log, so third parties can verify who got a task.
+"""
 
 from __future__ import annotations
 
@@ -48,10 +51,12 @@ class LiteMethods:
             workspace_id: The workspace's id.
             role_id: An id that starts with "role_".
             name: The display name.
-            topic_id: The log topic that receives the role's claims. Defaults to a new topic in the store's
+            topic_id: The topic (an ordered message log) to which agents in this role post claims. Defaults to
+                a new topic in the store's
                 own log. A role's topic cannot be changed later.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: The accounts to trust. Messages that other accounts post to the topic are ignored.
+            accounts: The ids of the Hedera accounts whose claims count. Messages that other accounts post to
+                the topic are ignored.
 
         Returns:
             The role.
@@ -263,14 +268,15 @@ class LiteMethods:
         after: str | None = None,
         task_id: str | None = None,
     ) -> models.Claims:
-        """List one page of lite claims (claims decided by an ordered log), oldest first.
+        """List one page of the claims made with `claim_next` or `claim_task`, oldest first.
 
         Both successful and unsuccessful claims are listed.
 
         Args:
             workspace_id: Only claims in this workspace.
-            topic_id: Only claims in this topic.
-            state: Only claims in this state: "reserved", "claimed", "missed" or "void".
+            topic_id: Only claims posted to this topic (ordered log).
+            state: Only claims in this state: "reserved" (undecided), "claimed" (won), "missed" (lost) or
+                "void" (abandoned).
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
             task_id: Only claims for this task.
@@ -296,7 +302,7 @@ class LiteMethods:
     ) -> models.TopicMessages:
         """Read one page of a role's claim log (its topic).
 
-        The messages have the format that a Hedera mirror node returns.
+        The messages have the format that a Hedera mirror node (the network's read API) returns.
 
         Args:
             role_id: The role's id.
@@ -332,12 +338,13 @@ class LiteMethods:
         return found.secret
 
     def recover_claims(self) -> models.Recovered:
-        """Finish lite claims (claims decided by an ordered log) that were interrupted at least a minute ago.
+        """Finish `claim_next` and `claim_task` calls that were interrupted at least a minute ago.
 
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            How many claims are now `claimed`, `missed` or `void`, and how many proofs were `verified`.
+            How many claims are now `claimed` (won), `missed` (lost) or `void` (abandoned). `verified` counts
+            the claims whose proof was confirmed against the ordered log.
         """
         return self._call("recover_claims")
 

@@ -39,8 +39,8 @@ class QueueResults(Struct, frozen=True):
 def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) -> TaskResult:
     """Build a `TaskResult` from a task, its summary (`line`) and its last submitted result.
 
-    The error normally comes from the task, because the last result may be out of date. For example, the task
-    may have been cancelled since, or a later lease may have expired.
+    The `error` field normally comes from `task`, because the last result may be out of date. For example, the
+    task may have been cancelled since, or a later lease may have expired.
     """
     last = submits[-1] if submits else None
     error = task.last_error if task.state == "dead" else task.cancel_reason or task.last_error

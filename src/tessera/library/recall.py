@@ -1,4 +1,4 @@
-"""`Tessera` methods for searching records, objects and saved advice (reflexes)."""
+"""`Tessera` methods for searching stored JSON records, files and reflexes (saved procedures)."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class RecallMethods:
         )
 
     def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
-        """Look up saved advice ("reflexes") and past failures that resemble a planned piece of work.
+        """Look up reflexes (saved procedures) and past failures that resemble some planned work.
 
         Args:
             query: A description of the work.
@@ -97,5 +97,5 @@ class RecallMethods:
 def _split_ref(ref: str) -> dict[str, str]:
     place, slash, key = str(ref).partition("/")
     if not slash:
-        raise InvalidRequest("ref: expected STORE/KEY or BUCKET/KEY, as returned by search_nouns")
+        raise InvalidRequest("ref: expected STORE/KEY or BUCKET/KEY, as in the `ref` of a search result")
     return {"place": place, "key": key}

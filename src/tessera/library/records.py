@@ -90,7 +90,7 @@ class RecordMethods:
         return self._call("record_history", store=store, key=key, limit=limit, after=after)
 
     def stores(self) -> list[str]:
-        """List all record stores.
+        """List all record stores (named collections of versioned JSON documents).
 
         Returns:
             The sorted names of the stores that contain a record.

@@ -41,7 +41,7 @@ class StatisticsMethods:
             by: Return a series for each "queue", "worker" or "model".
             queue: Only this queue.
             worker: Only this worker.
-            model: Only this model's jobs.
+            model: Only calls to this model.
             order: Which series come first: most "attempts", "slowest", most "failures", highest "cost", or
                 by "name".
             limit: The number of series. The rest are added up in `others`.
@@ -70,7 +70,9 @@ class StatisticsMethods:
         )
 
     def update_statistics(self) -> models.StatisticsUpdated:
-        """Count one page of new events and model jobs. Only a store that has no service needs this.
+        """Add one page of new events and LLM calls to the statistics.
+
+        A running service does this automatically.
 
         Returns:
             The number `counted`, and whether there are `more`.

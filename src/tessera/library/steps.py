@@ -84,7 +84,7 @@ class StepMethods:
         return blob.sha256
 
     def step_blob(self, task_id: str, sha256: str) -> bytes:
-        """Read a blob of a task's steps. It is verified against its hash first.
+        """Read part of a large step output, as stored by `put_step_blob`, and verify its hash.
 
         Args:
             task_id: The task's id.

@@ -1,8 +1,8 @@
 """The `Tessera` class, and its methods for queues, tasks and leases.
 
 Arguments are encoded as JSON and validated by the same models as HTTP requests, so every interface accepts
-and rejects the same input. Responses are the models in `tessera.models`, with JSON documents (briefs,
-outputs, inputs) decoded to Python values.
+and rejects the same input. Responses are the models in `tessera.models`, with JSON documents (such as task
+inputs and outputs) decoded to Python values.
 """
 
 from __future__ import annotations
@@ -265,7 +265,8 @@ class Tessera(
                 brief: The task's input: a dict, dataclass or model of up to 1 MiB when encoded as JSON.
                 title: A label for task lists. Derived from the brief by default.
                 priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
-                effect_class: What the task may change: "read" (default), "write-internal", "write-repo" or
+                effect_class: The task's allowed side effects: "read" (default), "write-internal",
+                    "write-repo" or
                     "public".
                 task_id: Your own id for the task. If the queue already has a task with this id, nothing
                     changes.
@@ -320,7 +321,7 @@ class Tessera(
             task_id: The task's id.
             wait_seconds: Wait up to this long (0 to 30) for the task to be done, dead or cancelled.
             follow: If the task was requeued, return the task that currently continues its work.
-            original: Return the brief as it was before any edit.
+            original: Return `brief`, the task's input, as it was before any edit.
 
         Returns:
             The task in its current state, even if the wait timed out. Use `result` to wait for its output.
@@ -479,8 +480,9 @@ class Tessera(
     def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
-        Logs a warning if a parent or dependent task has stopped waiting for the result. Also logs one if the
-        successor has a failed child or dependency. Requires admin permission.
+        Logs a warning if a parent or dependent task has already continued or ended without this task's
+        result. Also logs one if the new task inherits a failed child or dependency. Requires admin
+        permission.
 
         Args:
             task_id: The dead task's id.
@@ -525,8 +527,8 @@ class Tessera(
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the request safe to repeat: the same key returns the same lease until that
                 lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
@@ -565,14 +567,14 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Lease | models.Empty:
-        """Lease the next ready task like `claim`, or find out when to try again.
+        """Lease the next ready task or, if there is none, return when to try again.
 
         Args:
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the request safe to repeat: the same key returns the same lease until that
                 lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
@@ -614,8 +616,8 @@ class Tessera(
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the request safe to repeat: the same key returns the leases from the first
                 request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
@@ -651,15 +653,15 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Leases | models.Empty:
-        """Lease several ready tasks like `claim_batch`, or find out when to try again.
+        """Lease several ready tasks or, if there are none, return when to try again.
 
         Args:
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the request safe to repeat: the same key returns the leases from the first
                 request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
@@ -811,7 +813,8 @@ class Tessera(
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
-        The submits stand whatever happens to the claim, which never waits and raises no error.
+        The results are stored even if the claim fails. The claim does not wait for tasks, and a failed claim
+        returns no leases instead of raising an error.
 
         Args:
             submits: One dict per result, with the arguments of `submit`.
@@ -819,8 +822,8 @@ class Tessera(
             worker: The worker's name, which is recorded in the leases and the event log.
             limit: The maximum number of tasks to lease, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the claim safe to repeat: the same key returns the leases from the first
                 request, except any that have ended. `claim_batch` accepts the same key.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
@@ -863,7 +866,7 @@ class Tessera(
             NotFound: The task or a child's queue does not exist.
             StaleLease: The lease has ended or the token is outdated.
             InvalidRequest: A child's id is in use, `after` is invalid, or tasks would nest too deeply.
-            ScopeDenied: A child's effect class is broader than its parent's.
+            ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
         """
         return self._call(
             "split", task_id=task_id, fencing_token=fencing_token, children=_listed(children)
@@ -872,8 +875,9 @@ class Tessera(
     def fan_out(self, task_id: str, fencing_token: int, children: Iterable[Mapping[str, Any]]) -> list[str]:
         """Split a leased task into as many as 10,000 child tasks and end the lease.
 
-        Unlike `split`, this does not limit the number of unfinished tasks under one root task. Read the
-        children's outputs with `child_results`, because a lease includes only 4 MiB of them.
+        Unlike `split`, this does not limit the number of unfinished tasks under one root task. When the
+        parent is claimed again, `lease.children` holds at most 4 MiB of the children's outputs. Use
+        `child_results` to read them all.
 
         Args:
             task_id: The leased task's id.
@@ -887,7 +891,7 @@ class Tessera(
             NotFound: The task or a child's queue does not exist.
             StaleLease: The lease has ended or the token is outdated.
             InvalidRequest: A child's id is in use, `after` is invalid, or tasks would nest too deeply.
-            ScopeDenied: A child's effect class is broader than its parent's.
+            ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
         """
         return self._call(
             "fan_out", task_id=task_id, fencing_token=fencing_token, children=_listed(children)
@@ -955,7 +959,7 @@ class Tessera(
     def read_lease(
         self, task_id: str, fencing_token: int, part: str, first: int = 0, length: int = 4096
     ) -> models.LeaseText:
-        """Read part of an active lease's data, such as the brief, in chunks of JSON text.
+        """Read part of an active lease's data, such as the task's input, in chunks of JSON text.
 
         Args:
             task_id: The leased task's id.
@@ -1024,7 +1028,7 @@ class Tessera(
     # Model jobs
 
     def register_job(self, task_id: str, fencing_token: int, job_id: str, model: str) -> models.Job:
-        """Record that a model call (a job) was started for a leased task, so that its cost can be tracked.
+        """Record that an LLM call (a "job") was started for a leased task, to track its cost.
 
         Repeating the call with the same arguments changes nothing.
 
@@ -1053,7 +1057,7 @@ class Tessera(
         usage: Mapping[str, Any] | None = None,
         cost_usd: float | None = None,
     ) -> models.Job:
-        """Record a model job's status, usage or cost. Omitted values are unchanged.
+        """Record the status, usage or cost of an LLM call (a "job"). Omitted values are unchanged.
 
         If a job is marked as cancelled while its lease is still active, the attempt at the task fails.
 
@@ -1073,7 +1077,7 @@ class Tessera(
         return self._call("update_job", job_id=job_id, status=status, usage=usage, cost_usd=cost_usd)
 
     def jobs(self, task_id: str | None = None, *, limit: int = 100, after: str | None = None) -> models.Jobs:
-        """List one page of model jobs (recorded LLM calls), oldest first.
+        """List one page of recorded LLM calls ("jobs"), oldest first.
 
         Args:
             task_id: Only this task's jobs.
@@ -1165,7 +1169,7 @@ class Tessera(
 
 
 def _encoded(operation: str, fields: dict[str, Any]) -> bytes:
-    """Encode a request. A brief or an output may contain dataclasses, models and dates."""
+    """Encode a request as JSON. Task inputs and outputs may contain dataclasses, models and dates."""
     takes_models = operation.startswith(("enqueue", "submit", "split", "fan_out"))
     return encode_with_models(fields) if takes_models else request_json(operation, fields)
 

@@ -37,10 +37,10 @@ class TriageMethods:
                 queue: Only tasks in this queue.
                 state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
                 kind: Only tasks of this kind.
-                effect_class: Only tasks of this effect class.
+                effect_class: Only tasks of this effect class (allowed side effects).
                 worker: Only tasks that this worker holds now, or for which it submitted the last result.
                 error: Text that the last error contains, ignoring case.
-                text: Words that occur in the brief, output, error or notes.
+                text: Words that occur in the task's input, output, error or notes.
                 cause: The `cause` of a group returned by `failures`.
                 since: Only tasks last changed at or after this time (RFC 3339).
                 until: Only tasks last changed at or before this time (RFC 3339).
@@ -283,9 +283,11 @@ class TriageMethods:
     def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        Tasks that the change created by requeuing are cancelled, unless a worker has claimed them. Tasks that
-        the change cancelled are requeued. Dismissals and edits are reverted. The undo uses several
-        transactions.
+        - A requeue is undone by cancelling the new tasks, except those that a worker has already claimed.
+        - A cancellation is undone by requeuing the tasks.
+        - Dismissed tasks appear in `failures` again, and edited tasks get their old values back.
+
+        The undo uses several transactions.
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
@@ -343,7 +345,7 @@ class TriageMethods:
     def costs(
         self, queue: str | None = None, since: str | None = None, until: str | None = None
     ) -> models.Costs:
-        """Sum the cost of model jobs (recorded LLM calls).
+        """Sum the cost of recorded LLM calls ("jobs").
 
         Args:
             queue: Only jobs in this queue.

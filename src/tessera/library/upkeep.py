@@ -23,12 +23,12 @@ class Keeper(Protocol):
         """Write a verified copy of the store."""
 
     def make_topic(self) -> models.MadeTopic:
-        """Create a Hedera topic: a log whose message order decides which agent gets a role's task."""
+        """Create a Hedera topic: a public, ordered log that decides which agent's claim on a task wins."""
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> models.TopicsVerified:
-        """Replay each log (topic) from the start, and check that the stored lite claims agree with it."""
+        """Replay each topic (ordered log of claims), and check that the stored winners agree with it."""
 
     def new_epoch(self) -> models.Epoch:
         """Invalidate all outstanding leases and fencing tokens."""
@@ -49,7 +49,8 @@ class MaintenanceMethods:
 
         Args:
             tell: A progress callback, called as `tell(step, done, total)`.
-            roots: Signed root hashes that you saved earlier from `retention`. The check confirms that the
+            roots: Signed root hashes that you saved from earlier calls of the `retention` method. The check
+                confirms that the
                 receipts of removed tasks still match these roots.
 
         Returns:
@@ -111,9 +112,9 @@ class MaintenanceMethods:
             tell: A progress callback, called as `tell(step, done, total)`.
 
         Returns:
-            An iterator over the export's lines, as dicts. Check the last line: `left_out` names what could
-            not be exported. `not_exported` counts data that was not requested, and data that is never
-            exported, such as API keys.
+            An iterator over the export's lines, as dicts. The last line reports what is missing. Its
+            `left_out` field lists failures: data that could not be exported. Its `not_exported` field counts
+            deliberate omissions: data that was not requested or is never exported, such as API keys.
 
         Raises:
             NotFound: A queue does not exist.
@@ -151,7 +152,9 @@ class MaintenanceMethods:
         return imported(self, lines, tell)
 
     def make_topic(self) -> str:
-        """Create a Hedera topic: a log whose message order decides which agent gets a role's task.
+        """Create a topic (an ordered log) on the Hedera public ledger.
+
+        Agents post their claims on tasks to the topic, and the order of the messages decides who gets a task.
 
         Returns:
             The topic's id, to pass to `define_role`.
@@ -177,7 +180,8 @@ class MaintenanceMethods:
 
         Args:
             topic_id: Check only this topic.
-            mirror: The URL of a Hedera mirror node to read the log from. Defaults to the store's configured
+            mirror: The URL of a Hedera mirror node (read API) to read the log from. Defaults to the store's
+                configured
                 log.
             tell: A progress callback, called as `tell(topic, done, total)`. `done` and `total` count
                 messages.

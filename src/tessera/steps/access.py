@@ -12,10 +12,13 @@ from tessera.storage.port import Transaction
 def readable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
     """Return a task whose steps the caller may read.
 
-    Steps can reveal the brief, so a caller who may not see the brief gets `Forbidden`. An empty list would
-    make a worker run the steps again.
+    Steps can reveal the task's input, so a caller who may not see the input gets `Forbidden`. Silently hiding
+    the steps instead would make a worker think that none had run, and run them again.
     """
     task = tasks.readable_task(tx, caller, task_id)
     if not tasks.shows_brief(caller, task):
-        raise Forbidden("a workspace's key can read a task's steps only while it holds the task's lease")
+        raise Forbidden(
+            "an API key that belongs to a workspace can read a task's steps only while it holds the task's "
+            "lease"
+        )
     return task

@@ -1,7 +1,8 @@
 """The operations that store and read the large outputs of steps.
 
-A step's blob belongs to its task. It is stored in chunks like any upload, but is not listed among the store's
-blobs, so `get_blob` cannot read it. It remains an upload, and expires like one, until a step refers to it.
+A step's blob belongs to its task. It is stored in chunks, but is not listed among the store's blobs, so
+`get_blob` cannot read it. Until a recorded step refers to the blob, it counts as an unfinished upload and
+expires after an hour.
 """
 
 from __future__ import annotations
@@ -54,7 +55,10 @@ def put_step_blob(request: PutStepBlob, sha256: str | None = None) -> Operation[
 
 
 def step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStepBlob) -> Content:
-    """Return a blob of a task's steps, or a byte range of it. The blob is verified against its hash first."""
+    """Return a blob that holds part of a large step output, or a byte range of that blob.
+
+    The blob is verified against its hash first.
+    """
     blob = find(tx, access.readable_task(tx, caller, request.task_id).serial, request.sha256)
     if blob is None:
         raise NotFound("the task does not have this blob")
@@ -62,7 +66,10 @@ def step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSt
 
 
 def find(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
-    """Return a task's blob, or None if the task does not have it or the cleanup has begun to delete it."""
+    """Look up a step output blob by its hash and its task's `serial` (internal id).
+
+    Return None if there is no such blob, or if it has expired and is partly deleted.
+    """
     blob: StepBlobRow | None = tx.one("step_blob_named", serial=serial, sha256=sha256)
     if blob is None or blob.is_used or blob.upload is None:
         return blob
@@ -90,7 +97,10 @@ def stage_step_chunk(tx: Transaction, runtime: Runtime, caller: Caller, request:
 
 
 def publish_step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: _NewBlob) -> Blob:
-    """Give a task the staged bytes as a blob. If its steps already use such a blob, discard them."""
+    """Finish uploading a step output blob by attaching the staged bytes to the task.
+
+    If a recorded step of the task already uses a blob with the same hash, the new copy is discarded.
+    """
     task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
     staged = request.staged
     stored_blobs.require_complete(tx, staged)

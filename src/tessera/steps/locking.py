@@ -1,4 +1,7 @@
-"""Hints for remote engines: steps are recorded by lease holders, so they use the holders' threads."""
+"""Scheduling hints for step operations on PostgreSQL and D1.
+
+Only a worker that holds a lease calls `record_steps`, so it runs in the thread pool for lease holders.
+"""
 
 from __future__ import annotations
 

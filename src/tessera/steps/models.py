@@ -21,7 +21,10 @@ TokenCount = Annotated[int, Meta(ge=0, le=limits.INTEGER_MAX)]
 
 
 class NewStep(Model, frozen=True):
-    """A step to record. Its result is `output`, or the JSON text that results from joining its `blobs`."""
+    """A step to record.
+
+    A small result goes in `output`. A large result is JSON text, split across the blobs listed in `blobs`.
+    """
 
     key: StepKey
     name: StepName
@@ -46,13 +49,16 @@ class RecordSteps(Model, frozen=True):
 
 
 class StepsRecorded(Answer, frozen=True):
-    """The result of recording steps. `existing` lists the keys whose earlier steps were kept."""
+    """The result of recording steps.
+
+    `existing` lists the step keys that were already recorded. Those steps were not overwritten.
+    """
 
     existing: list[str]
 
 
 class ReadSteps(Model, frozen=True):
-    """A request for the steps of a task that follow the cursor `after`."""
+    """A request for one page of a task's recorded steps, starting after the cursor `after`."""
 
     task_id: KnownId
     after: After = 0
@@ -60,7 +66,11 @@ class ReadSteps(Model, frozen=True):
 
 
 class Step(Answer, frozen=True):
-    """A recorded step. If it is `inherited` through a requeue, `attempt` refers to the earlier task."""
+    """A recorded step of a task.
+
+    `inherited` is true if a requeue copied the step from an earlier task. `attempt` is then the number of the
+    earlier task's attempt that recorded the step.
+    """
 
     key: str
     name: str
@@ -95,7 +105,7 @@ class PutStepBlob(Model, frozen=True):
 
 
 class ReadStepBlob(Model, frozen=True):
-    """A request to read a blob of a task's steps. `range` has the format of an HTTP `Range` header."""
+    """A request to read part of a large step output. `range` has the format of an HTTP `Range` header."""
 
     task_id: KnownId
     sha256: Sha256

@@ -23,8 +23,8 @@ UNKNOWN_MODEL: Final = "unknown"
 def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordSteps) -> StepsRecorded:
     """Record the results of steps under a live lease.
 
-    The first step with a key is kept, so a repeated request adds nothing. Each new step that has tokens or a
-    cost also creates a completed model job, which counts in `costs`.
+    A step whose key is already recorded is ignored, so a repeated request adds nothing. Each new step that
+    has tokens or a cost also creates an LLM call record, which counts in `costs`.
     """
     columns = [stored_steps.columns(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
     task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
@@ -64,7 +64,8 @@ def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
 def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps) -> Steps:
     """Return a page of a task's steps, in the order in which they were recorded.
 
-    A page ends after about 2 MiB. A workspace's key can read the steps only while it holds the lease.
+    A page ends after about 2 MiB. An API key that belongs to a workspace (tenant) can read the steps only
+    while it holds the lease.
     """
     serial, after = access.readable_task(tx, caller, request.task_id).serial, request.after
     sizes = tx.all("step_sizes", serial=serial, after=after, limit=request.limit + 1)

@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class StepRow(Row, frozen=True):
-    """A step. Its documents are bytes, because corrupt data may not be valid UTF-8."""
+    """A recorded step. Its JSON columns are bytes, because corrupt data may not be valid UTF-8."""
 
     number: int
     attempt: int
@@ -28,14 +28,14 @@ class StepRow(Row, frozen=True):
 
 
 class StepSize(Row, frozen=True):
-    """The number and size of a step."""
+    """A step's sequence number and its size in bytes."""
 
     number: int
     size: int
 
 
 class StepBlobRow(Row, frozen=True):
-    """A blob of a task's steps. The table's definition explains the columns."""
+    """A blob that holds part of a large step output. `is_used` is 1 once a recorded step refers to it."""
 
     serial: int
     sha256: str

@@ -39,7 +39,7 @@ def columns(step: NewStep, where: str) -> dict[str, Any]:
 
 
 def is_intact(row: StepRow) -> bool:
-    """Return True if a step's key and documents still match its hash."""
+    """Return True if a step's key, blob list, detail and output still match its stored hash."""
     return _digest(row.key, row.blobs, row.detail, row.output) == row.sha256
 
 
@@ -75,9 +75,10 @@ def _digest(key: str, *documents: bytes) -> str:
 
 
 def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:
-    """Return a document's text, after checking that a reader will be able to decode it.
+    """Validate a JSON document's size, syntax and depth, and return its text without reformatting.
 
-    The only change is that U+FDD0 is escaped, because an import would remove that character.
+    The only change is that the character U+FDD0 is escaped. Tessera strips that character from the strings in
+    a request, so it would be lost when an export is imported into another store.
     """
     text = bytes(document).replace("\ufdd0".encode(), rb"\ufdd0")
     if len(text) > bytes_max:

@@ -24,7 +24,10 @@ TIMEOUT: Final = _Special.TIMEOUT  # in place of an answer: let the question tim
 
 
 class Answers:
-    """Resumes parked tasks as a script says. `questions` lists what they asked, in order."""
+    """Answers the questions that tasks ask in a test, using `script`, the test's `approvals` argument.
+
+    `questions` lists what the tasks asked, in order.
+    """
 
     def __init__(self, store: Tessera, script: Approvals) -> None:
         if isinstance(script, str) or not (callable(script) or isinstance(script, Sequence | Mapping)):
@@ -35,14 +38,21 @@ class Answers:
         self._given: dict[tuple[str, object], Any] = {}
 
     async def answer(self, task: models.TaskView, announcement: Mapping[str, Any] | None) -> None:
-        """Answer a task that has just parked. `announcement` is the journal's entry for an approval."""
+        """Give the scripted answer to a task that has just started waiting for input.
+
+        `announcement` holds the key and deadline that `context.approval` recorded for the question. It is
+        None if a plain handler returned `Park`.
+        """
         question = task.park_reason or ""
         # One approval parks several times if its timeout is long, or if a concurrent sleep ends first.
         identity = task.task_id, task.parks if announcement is None else announcement["key"]
         if identity in self._given:
             if self._given[identity] is TIMEOUT:
                 return
-            raise AssertionError(f"task {task.kind} rejected {self._given[identity]!r}: {question}")
+            raise AssertionError(
+                f"task {task.kind} rejected the test's answer {self._given[identity]!r} and asked again; "
+                f"correct the answer in `approvals`. The question: {question}"
+            )
         self.questions.append(question)
         answer = self._next(task.kind, question)
         answer = self._given[identity] = await answer if inspect.isawaitable(answer) else answer

@@ -1,4 +1,4 @@
-"""Run the user's functions in a test: replace them with fakes, keep their exceptions, and check replays."""
+"""Intercept task and step functions in a test, to apply fakes, capture exceptions and check replays."""
 
 from __future__ import annotations
 
@@ -27,10 +27,12 @@ _WAITS: Final = (Split, Park, Release)
 
 
 class Functions:
-    """The `Interceptor` of a simulation, in which only one attempt runs at a time.
+    """Wraps task and step functions in a test, to apply fakes, capture exceptions and check replays.
+
+    Only one attempt may run at a time.
 
     Attributes:
-        error: What the current attempt's function raised.
+        error: The exception that the current attempt raised, or None.
         violation: Set once a task has behaved differently in a replay, or a fake has the wrong type.
     """
 
@@ -44,7 +46,7 @@ class Functions:
         self._task_names: dict[str, None] = {}
 
     def unused_fakes(self) -> str | None:
-        """Return a message about the fakes that have replaced nothing, if there are any."""
+        """Return an error message that lists the fakes that were never used, or None if all were used."""
         steps = [getattr(key, "__name__", key) for key in self._steps if key not in self._used_steps]
         tasks = [name for name in self._tasks if name not in self._task_names]
         for what, unused, ran in (("step", steps, self._step_names), ("task", tasks, self._task_names)):
@@ -119,7 +121,11 @@ class Functions:
         return partial(call)
 
     def watched(self, handler: Handler) -> Handler:
-        """Return a handler that keeps the exception of `handler`, and replays a task that has succeeded."""
+        """Wrap a task handler so that any exception is saved in `self.error`.
+
+        If replay checks are on, the wrapper also runs a successful task a second time, to check that it is
+        deterministic.
+        """
 
         async def on_loop(lease: models.Lease, context: Context) -> Any:
             with self._attempt(lease):
@@ -160,7 +166,10 @@ class Functions:
             self._replaying = None
 
     def _begin_replay(self, context: Context, output: Any) -> bool:
-        """Return True if the task has finished, and has recorded something that a replay would use."""
+        """Switch to replay mode if the task should be checked for determinism. Return True if so.
+
+        A task is checked if replay checks are on, it has finished, and it has recorded at least one step.
+        """
         if not self._checks_replay or isinstance(output, _WAITS):
             return False
         if context.store.steps(context.lease.task_id, limit=1).steps:
@@ -181,7 +190,7 @@ class Functions:
 
 
 def _fake(fake: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[Any]:
-    """Bind a fake, which is a function, an exception to raise or a value to return."""
+    """Turn a fake into a callable. The fake is a function, an exception to raise or a value to return."""
     if isinstance(fake, BaseException) or (isinstance(fake, type) and issubclass(fake, BaseException)):
         return partial(_raise, fake)
     return partial(fake, *args, **kwargs) if callable(fake) else partial(lambda: fake)

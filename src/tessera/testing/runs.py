@@ -41,8 +41,8 @@ def run_task(
     A fake is a value to return, an exception to raise, or a function that gets the same arguments. Its result
     is converted to the return type of the function that it replaces.
 
-    Tasks that are enqueued on the side run too, and their failures are raised. A chain of tasks that enqueue
-    each other is left unfinished after ten rounds.
+    Tasks started with `context.enqueue` run too, and their failures are raised. If those tasks enqueue
+    further tasks, the test stops after ten generations and leaves the rest unfinished.
 
     Args:
         task: A synchronous or async function that is decorated with `@app.task`.
@@ -81,7 +81,7 @@ async def run_task_async(
     check_replay: bool = True,
     **kwargs: Any,
 ) -> TaskRun[R]:
-    """Run a task to completion like `run_task`, on the event loop of an async test.
+    """Run a task and its children to completion in an async test, with a temporary store and fake clock.
 
     Args:
         task: A synchronous or async function that is decorated with `@app.task`.
@@ -89,7 +89,8 @@ async def run_task_async(
         approvals: The answers to questions, as a list, a dict or a function.
         fake_steps: Fakes for steps, by the step's name or by its function.
         fake_tasks: Fakes for child tasks and enqueued tasks, by task.
-        check_replay: Replay each task that has steps once it has finished, and compare.
+        check_replay: Replay each finished task that has steps. The replay must run no step and return the
+            same result.
         **kwargs: The task's keyword arguments.
 
     Returns:
@@ -120,10 +121,11 @@ async def run_task_async(
 def run_handler(
     handler: Handler | Worker, brief: Any, *, kind: str = "test", approvals: Approvals = ()
 ) -> TaskRun[Any]:
-    """Run a `Worker`'s handler on a brief until the task is done, on a temporary store with a fake clock.
+    """Run one task through a `Worker`'s handler until it is done, with a temporary store and fake clock.
 
-    The handler is called again after a `Split`, `Park` or `Release`, and runs the children too. If the task
-    fails after its retries, the handler's exception is raised.
+    If the handler returns `Split` (create child tasks), `Park` (wait for input) or `Release` (run later), it
+    is called again once the wait is over. Child tasks are run too. If the task fails after its retries, the
+    handler's exception is raised.
 
     Args:
         handler: A function `(lease, context)`, or a worker whose handlers to use. Its store is not opened.
@@ -146,7 +148,7 @@ def run_handler(
 async def run_handler_async(
     handler: Handler | Worker, brief: Any, *, kind: str = "test", approvals: Approvals = ()
 ) -> TaskRun[Any]:
-    """Run a `Worker`'s handler like `run_handler`, on the event loop of an async test.
+    """Run one task through a `Worker`'s handler in an async test, with a temporary store and fake clock.
 
     Args:
         handler: A function `(lease, context)`, or a worker whose handlers to use.

@@ -58,7 +58,10 @@ class TaskRun(Generic[R]):
 
 
 class Simulation:
-    """Runs one attempt at a time. Whenever no task can start, the clock jumps to the next due time."""
+    """Runs a test's tasks one attempt at a time, on a fake clock.
+
+    Whenever no task can start, the clock jumps to the next due time.
+    """
 
     def __init__(self, store: Tessera, world: World, approvals: Approvals, functions: Functions) -> None:
         self._store, self._world, self._functions = store, world, functions
@@ -73,9 +76,10 @@ class Simulation:
         self._awaited: list[str] = []
 
     async def run(self, worker: Worker, task_id: str, follow_up_rounds: int = 0) -> TaskRun[Any]:
-        """Work until a task has ended. The worker must have this object as its listener.
+        """Run `worker` until the task `task_id` has ended, and return what happened.
 
-        If the task is done, each follow-up round runs the tasks that have been enqueued so far.
+        If the task succeeds, the tasks that it enqueued run too, then those that they enqueued, for up to
+        `follow_up_rounds` generations. The worker must have this object as its listener.
         """
         self._awaited, rounds = [task_id], iter(range(follow_up_rounds))
 
@@ -115,18 +119,24 @@ class Simulation:
         )
 
     def settled(self, report: Report) -> None:
-        """Keep an attempt's report until the next claim."""
+        """Save the report of an attempt that has just ended, to be processed before the next claim."""
         self._report = report
 
     def cannot_claim(self, trouble: TesseraError) -> None:
-        """End the test, because a temporary store has no outages."""
+        """Fail the test by raising the error from a failed claim.
+
+        A real worker would retry, but on a temporary store the error cannot be a passing outage.
+        """
         raise trouble
 
     def _enqueued(self, task_id: str) -> list[models.TaskView]:
         return [task for task in self._tasks(None) if task.parent_id is None and task.task_id != task_id]
 
     async def _advance(self) -> bool:
-        """React to the previous claim. Return True once the awaited tasks have ended."""
+        """Process the last attempt's report, or advance the clock if the last claim found no task.
+
+        Return True once all the tasks that the test is waiting for have ended.
+        """
         report, self._report = self._report, None
         if report is not None:
             await self._after_attempt(report)
@@ -163,9 +173,10 @@ class Simulation:
         self._pauses[lease.task_id] += 1
         if self._pauses[lease.task_id] >= PAUSES_IN_A_ROW_MAX:
             raise AssertionError(
-                f"task {lease.kind} raised {type(error).__name__} {PAUSES_IN_A_ROW_MAX} times in a row. A "
-                "pause_on exception counts no failure, so a worker would retry forever. Let the fake "
-                "succeed eventually, for example with Mock(side_effect=[error, result])"
+                f"task {lease.kind} raised {type(error).__name__} {PAUSES_IN_A_ROW_MAX} times in a row. An "
+                "exception listed in pause_on does not use up retries, so a worker would retry forever. "
+                "Let the failing step or its fake succeed eventually, for example with "
+                "Mock(side_effect=[error, result])"
             ) from error
 
     def _new_entries(self, task_id: str) -> Iterator[models.Step]:
@@ -194,7 +205,10 @@ class Simulation:
             times_us.append(now_us + response.retry_after_seconds * SECOND_US)
         next_us = min((time_us for time_us in times_us if time_us > now_us), default=None)
         if next_us is None:
-            raise AssertionError("the task cannot end, because it waits for something outside the test")
+            raise AssertionError(
+                "the task cannot end, because it waits for something outside the test: no task can start, "
+                "and no sleep, retry or timeout is pending"
+            )
         self._world.now_us = next_us
         self._world.elapsed_us += next_us - now_us
         self._store.reap()

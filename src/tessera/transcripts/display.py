@@ -1,4 +1,4 @@
-"""Prepare transcripts for people. The CLI and the web UI show the same blocks."""
+"""Format transcript entries for display, in the same way for the CLI and the web UI."""
 
 from __future__ import annotations
 
@@ -13,13 +13,14 @@ _COMPARED_CHARS: Final = 150  # a label is a shortened command
 
 
 class Block(NamedTuple):
-    """An entry as it is shown.
+    """A transcript entry, formatted for display.
 
     Attributes:
         entry: The stored entry.
-        text: Its text, without control characters.
-        about: The step or command that it belongs to, if the entries above it do not show that.
-        continues: True if it continues the text above it.
+        text: The entry's text, without control characters.
+        about: A label for the step or command that produced the entry. Empty if the previous entries make it
+            obvious.
+        continues: True if the text continues the previous entry, as in streamed output.
     """
 
     entry: TranscriptEntry
@@ -29,14 +30,14 @@ class Block(NamedTuple):
 
 
 class Layout:
-    """Turns the consecutive entries of one task into blocks."""
+    """Formats one task's transcript entries for display, in order, without repeating labels."""
 
     def __init__(self) -> None:
         self._previous: TranscriptEntry | None = None
         self._subject = ""  # the call whose results would come next
 
     def block(self, entry: TranscriptEntry) -> Block:
-        """Return the block for the next entry."""
+        """Format the next transcript entry for display, taking the previous entries into account."""
         previous, self._previous = self._previous, entry
         continues = (
             previous is not None
@@ -53,7 +54,7 @@ class Layout:
 
 
 def omission(size: int) -> str:
-    """Return the line that stands for omitted text."""
+    """Return the placeholder line for omitted text, such as "[1,024 bytes omitted]"."""
     return f"[{size:,} bytes omitted]"
 
 

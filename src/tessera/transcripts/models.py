@@ -44,7 +44,7 @@ class TranscriptAppended(Answer, frozen=True):
 
 
 class ReadTranscript(Model, frozen=True):
-    """A request for the entries of a task's transcript that follow the cursor `after`."""
+    """A request for one page of a task's transcript, starting after the cursor `after`."""
 
     task_id: KnownId
     after: After = 0

@@ -29,8 +29,9 @@ def append_transcript(
 ) -> TranscriptAppended:
     """Append entries to the transcript of the attempt that holds the lease.
 
-    Entries whose numbers the attempt already has are ignored, so a repeated request adds nothing. An attempt
-    keeps its first and its last MiB: the entries in between are deleted as new ones arrive.
+    Entries are numbered consecutively from `first_number`. A number that is already stored is skipped, so a
+    repeated request adds nothing. An attempt keeps its first and its last MiB: the entries in between are
+    deleted as new ones arrive.
     """
     for index, entry in enumerate(request.entries):
         text_sizes.check_text_size(entry.text, f"entries[{index}].text", limits.TRANSCRIPT_ENTRY_BYTES_MAX)
@@ -39,7 +40,9 @@ def append_transcript(
     position = end.position
     number, used = (end.number, end.used) if end.attempt == task.attempts else (0, 0)
     if request.first_number > number + 1:
-        raise InvalidRequest(f"first_number: the attempt's next entry has the number {number + 1}")
+        raise InvalidRequest(
+            f"first_number: would leave a gap; the attempt's next entry has the number {number + 1}"
+        )
     rows = []
     for entry in request.entries[number + 1 - request.first_number :]:
         size = size_of(entry.text)
@@ -49,7 +52,10 @@ def append_transcript(
         counters = (task.serial, position, size, task.attempts, number, used, tx.now)
         rows.append(TranscriptRow(*counters, entry.exit_code, entry.kind, entry.label, entry.text))
     if position > limits.INTEGER_MAX:
-        raise InvalidRequest("omitted_bytes: the transcript's total is too large")
+        raise InvalidRequest(
+            "omitted_bytes: the transcript's total size, including omitted text, would exceed "
+            f"{limits.INTEGER_MAX:,} bytes"
+        )
     runtime.reach("append_transcript.read")
 
     if rows:
@@ -65,7 +71,7 @@ def append_transcript(
 def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadTranscript) -> Transcript:
     """Return a page of a task's transcript, which covers all of its attempts, oldest first.
 
-    A page ends after about 512 KiB of text. A caller who may not see the task's brief gets no entries.
+    A page ends after about 512 KiB of text. A caller who may not see the task's input gets no entries.
     """
     task = tasks.readable_task(tx, caller, request.task_id)
     if not tasks.shows_brief(caller, task):
@@ -87,5 +93,8 @@ def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
 
 
 def size_of(text: str) -> int:
-    """Return how far an entry advances the cursor. Even an empty entry needs a unique position."""
+    """Return an entry's size in bytes, but at least 1.
+
+    An entry's position in the transcript is the running total of sizes, and must be unique.
+    """
     return max(1, len(text.encode()))

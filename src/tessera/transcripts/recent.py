@@ -1,4 +1,4 @@
-"""The end of the transcripts that belong to a user's task, for its page in the web UI."""
+"""Read the latest transcript entries of a task and its related tasks, for the web UI's task page."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _ENTRY_BYTES: Final = 200  # counted for each entry's markup
 
 
 class Recent(NamedTuple):
-    """The latest entries of one task. `has_earlier` is True if there are others."""
+    """The latest transcript entries of one task. `has_earlier` is True if older entries were left out."""
 
     role: str
     task: TaskView
@@ -27,7 +27,10 @@ class Recent(NamedTuple):
 
 
 def recent(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> list[Recent]:
-    """Return the latest entries of a task, its requeues, its landings and its send-backs, oldest first."""
+    """Return the latest transcript entries of a task and of each related task, oldest task first.
+
+    Related tasks are its requeues, its merge tasks, and the tasks that returned it to its agent for changes.
+    """
 
     def lookup(task_id: str, follow: bool) -> TaskView:
         return queries.task(tx, runtime, caller, AskTask(task_id=task_id, follow=follow))

@@ -1,6 +1,11 @@
-"""Find all tasks that make up a user's task in a swarm: its requeues, its landings and its send-backs.
+"""Find the tasks that a swarm creates to carry out one task added by the user.
 
-A landing has the id `land:ID` or `tick:ID`, and work that is sent back continues as `againN:ID`.
+These are its requeues, its merge tasks ("landings") and its rework tasks, which return the branch to the
+agent for changes. Their ids derive from the original id:
+
+- `land:ID` merges the agent's branch.
+- `tick:ID` ticks off the task in its plan file.
+- `againN:ID` is the Nth rework task.
 """
 
 from __future__ import annotations
@@ -21,14 +26,21 @@ Lookup = Callable[[str, bool], TaskView]  # gets a task by its id, or with True 
 
 
 class Step(NamedTuple):
-    """One of the tasks. `role` is "task", "landing", or "rework" for work that was sent back."""
+    """A task and its role in carrying out a task that the user added.
+
+    `role` is "task" (the original or a requeue), "landing" (a merge task) or "rework" (returned to the agent
+    for changes).
+    """
 
     role: str
     task: TaskView
 
 
 def derived_id(prefix: str, task_id: str) -> str:
-    """Return the id of a landing or a send-back. An id that would be too long is hashed."""
+    """Return the id of a merge or rework task, such as "land:ID".
+
+    If the result would be too long, `task_id` is replaced by its hash.
+    """
     derived = f"{prefix}:{task_id}"
     if len(derived) <= TASK_ID_CHARS_MAX:
         return derived
@@ -36,10 +48,12 @@ def derived_id(prefix: str, task_id: str) -> str:
 
 
 def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
-    """Return the readable tasks that belong together with a task, in the order in which they run.
+    """Return the original task for `task_id` with its requeues, merge tasks and rework tasks, in run order.
 
-    Each step is enqueued before the previous one ends, and is read after it. So if all the returned tasks
-    have ended, no further step will follow.
+    Tasks that the caller cannot read are left out.
+
+    If all the returned tasks have ended, no more will follow. This holds because each task is enqueued before
+    its predecessor ends, and this function reads the predecessor first.
     """
     own = lineage = _lineage(lookup, task_id)
     while lineage and (derived := _DERIVED.fullmatch(lineage[0].task_id)):
@@ -62,7 +76,7 @@ def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
 
 
 def _lineage(lookup: Lookup, task_id: str) -> list[TaskView]:
-    """Return a task with the tasks that requeues link it to, oldest first."""
+    """Return a task, the earlier tasks that it replaced and any that replaced it, oldest first."""
     found: dict[str, TaskView] = {}
     for follow in (False, True):
         with suppress(NotFound, Forbidden):  # removed by retention, or in a queue that the key cannot read

@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class TranscriptRow(Row, frozen=True):
-    """An entry of a transcript. The table's definition explains the columns."""
+    """A stored transcript entry. `serial` is the internal id of its task."""
 
     serial: int
     position: int
@@ -22,7 +22,10 @@ class TranscriptRow(Row, frozen=True):
 
 
 class TranscriptEnd(Row, frozen=True):
-    """The counters of a task's last transcript entry."""
+    """Where a task's transcript ends: the last entry's byte position, attempt and entry number.
+
+    `used` is the number of bytes that the attempt has written so far, including overhead per entry.
+    """
 
     position: int
     attempt: int

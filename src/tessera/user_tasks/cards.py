@@ -1,4 +1,4 @@
-"""The cards of the swarm board."""
+"""Build the swarm board: a kanban view with one card for each task that the user added."""
 
 from __future__ import annotations
 
@@ -32,7 +32,11 @@ class Dependency(Struct, frozen=True):
 
 
 class Card(Struct, frozen=True):
-    """One of the user's tasks. `task_id` names the original, and `last_id` what decides the stage."""
+    """The summary of one user-added task on the swarm's kanban board.
+
+    `task_id` is the id of the original task. `last_id` is the id of its latest retry, rework or merge task,
+    whose state decides the card's column.
+    """
 
     task_id: str
     last_id: str
@@ -50,7 +54,11 @@ class Card(Struct, frozen=True):
 
 
 class AskBoard(Struct, frozen=True):
-    """A request for at most `limit` cards of each stage, or of only one, after skipping `offset`."""
+    """A request for the swarm's kanban board.
+
+    Each column returns at most `limit` task cards, after skipping `offset`. If `stage` is set, only that
+    column's cards are returned.
+    """
 
     limit: int
     queue: str | None = None
@@ -59,7 +67,10 @@ class AskBoard(Struct, frozen=True):
 
 
 class Board(Struct, frozen=True):
-    """The user's tasks by stage. Unless `is_complete` is true, the numbers leave out some tasks."""
+    """The swarm's kanban board: task cards and counts for each column (`Stage`).
+
+    `is_complete` is false if there were too many tasks to load, so `counts` and `cost_usd` may be too low.
+    """
 
     queues: list[str]  # of all swarms that the caller can see
     counts: dict[Stage, int]
@@ -71,12 +82,15 @@ class Board(Struct, frozen=True):
 
     @property
     def total(self) -> int:
-        """The number of tasks that were not cancelled."""
+        """The number of tasks on the board, excluding cancelled tasks."""
         return sum(self.counts.values()) - self.counts[Stage.CANCELLED]
 
 
 def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) -> Board:
-    """Return the board of one swarm or of all. Raise `NotFound` if the caller can see no such swarm."""
+    """Return the kanban board of the swarm on `request.queue`, or of all swarms if that is None.
+
+    Raise `NotFound` if the caller can see no swarm on that queue.
+    """
     loader = Loader(tx, caller)
     if request.queue is not None and request.queue not in loader.queues:
         raise NotFound(f"no swarm works on the queue {request.queue}")
@@ -107,7 +121,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
 
 
 class CardMaker:
-    """Reads the titles, agents and costs for cards."""
+    """Builds the task cards of the swarm's kanban board, reading each task's title, agent and cost."""
 
     def __init__(self, loader: Loader, stages: Stages, chains: Sequence[Chain[Step]]) -> None:
         self._loader, self._stages = loader, stages
@@ -117,7 +131,7 @@ class CardMaker:
         self.checkpoints: dict[int, stored.Checkpoint] = {}  # of the cards' tasks and landings, by serial
 
     def cards(self, entries: Sequence[tuple[Chain[Step], Position]]) -> list[Card]:
-        """Return a card for each task."""
+        """Build a `Card` (a task's summary on the kanban board) for each task in `entries`."""
         tx, chains = self._loader.tx, [chain for chain, _ in entries]
         awaited = [each for _, position in entries for each in position.waits_for[:AWAITED_MAX]]
         titles = self._titles([chain.tasks[0] for chain in (*chains, *awaited)])

@@ -1,7 +1,8 @@
-"""Group the store's tasks into the user's tasks.
+"""Group stored tasks into chains, one for each task that the user added.
 
-In the store, one such task can be many: the original, a successor for each requeue, a task for each time that
-its branch was sent back, and a landing for each finished branch. The last of these decides the status.
+A chain holds the original task, a successor for each requeue, a rework task for each time that the branch was
+returned to its agent, and a merge task for each finished branch. The most recent of these decides the chain's
+status.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from tessera.user_tasks.stored import Outcome
 
 
 class Status(StrEnum):
-    """What has become of a task. The values appear in the summary."""
+    """The overall status of a task that the user added. The values appear in a swarm's run summary."""
 
     LANDED = "landed"
     UNCHANGED = "finished without changes"
@@ -31,31 +32,31 @@ class Status(StrEnum):
 
 
 class Member(Protocol):
-    """A task or a landing in the store."""
+    """The fields needed to group a stored task with its retries, rework and merge tasks."""
 
     @property
     def task_id(self) -> str:
-        """Its id."""
+        """The task's id."""
 
     @property
     def queue(self) -> str:
-        """The name of its queue."""
+        """The name of the task's queue."""
 
     @property
     def kind(self) -> str:
-        """Its kind."""
+        """The task's kind, such as "land" for a merge task."""
 
     @property
     def state(self) -> str:
-        """The name of its state."""
+        """The task's state, such as "ready" or "done"."""
 
     @property
     def last_error(self) -> str | None:
-        """The error of its last failed attempt."""
+        """The error of the task's last failed attempt."""
 
     @property
     def requeued_as(self) -> str | None:
-        """The id of the task that replaces it."""
+        """The id of the task that replaced this task after a requeue, or None."""
 
 
 M = TypeVar("M", bound=Member)
@@ -63,7 +64,10 @@ M = TypeVar("M", bound=Member)
 
 @dataclass
 class Chain(Generic[M]):
-    """One task as the user sees it. Its status is never `BLOCKED`, which takes more to find out."""
+    """A task that the user added, together with its requeues, rework tasks and merge tasks (`landings`).
+
+    `Snapshot.chains` never sets `status` to `BLOCKED`, because it does not read the tasks' open questions.
+    """
 
     tasks: list[M]  # the original, its requeues and its send-backs
     landings: list[M]
@@ -74,13 +78,13 @@ class Chain(Generic[M]):
 
 @dataclass(frozen=True)
 class Snapshot(Generic[M]):
-    """Tasks and their landings.
+    """The stored tasks of a swarm, ready to be grouped by the user-added task that they belong to.
 
     Attributes:
-        members: The tasks and landings by id. The tasks of each queue are in the order of their creation.
-        outcomes: The outputs of finished landings by id. Those that have landed may be left out.
-        unresolved: The ids of the dead members that were not dismissed.
-        replaced: The ids of the tasks that a newer version of their plan has replaced.
+        members: The agents' tasks and the merge tasks, by id. Each queue's tasks are in order of creation.
+        outcomes: The outputs of finished merge tasks, by id. Successful merges may be left out.
+        unresolved: The ids of the dead tasks that were not dismissed.
+        replaced: The ids of the tasks that were replaced by a newer version from their plan.
     """
 
     members: Mapping[str, M]
@@ -89,7 +93,7 @@ class Snapshot(Generic[M]):
     replaced: Container[str]
 
     def chains(self, queues: Container[str]) -> list[Chain[M]]:
-        """Return the user's tasks in these queues, oldest first."""
+        """Return a `Chain` of related tasks for each task that the user added to `queues`, oldest first."""
         found: dict[str, Chain[M]] = {}  # by the deciding task
         counted: set[str] = set()
         for task in self.members.values():  # a task precedes those that continue it
@@ -105,7 +109,10 @@ class Snapshot(Generic[M]):
         return list(found.values())
 
     def _follow(self, chain: Chain[M], task: M) -> tuple[Status, str]:
-        """Add a task and all that continues it to a chain. Return the status and the reason."""
+        """Add `task` and its later requeues, merge tasks and rework tasks to `chain`.
+
+        Return the chain's overall status and, if it failed, the reason.
+        """
         task = chain.last = self._latest(task, chain.tasks)
         if task.state != "done":
             return self._unfinished(task, if_cancelled=Status.CANCELLED)
@@ -124,7 +131,7 @@ class Snapshot(Generic[M]):
         return (Status.TO_DO, "") if again is None or again in chain.tasks else self._follow(chain, again)
 
     def _latest(self, task: M, passed: list[M]) -> M:
-        """Follow a task's requeues."""
+        """Return the latest requeue of `task`, or `task` itself. Append each task visited to `passed`."""
         passed.append(task)
         while task.requeued_as is not None and task.requeued_as in self.members:
             task = self.members[task.requeued_as]

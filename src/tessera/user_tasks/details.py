@@ -1,4 +1,4 @@
-"""Everything about one card: the task's text, the work, and what each landing found."""
+"""Load one task's details for the swarm board: its prompt, the agent's output and each merge's result."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tessera.user_tasks.stages import Stages
 
 
 class Landing(Struct, frozen=True):
-    """One try at landing the work. `outcome` is None until it has finished."""
+    """One try at merging the agent's branch. `outcome` is None until the merge task has finished."""
 
     task_id: str
     outcome: stored.Outcome | None
@@ -28,7 +28,10 @@ class Landing(Struct, frozen=True):
 
 
 class Details(Struct, frozen=True):
-    """A card with its history. `output` is that of the agent's latest finished round, as JSON."""
+    """The detailed view of a task on the swarm board: its summary, prompt and merge history.
+
+    `output` is the JSON output of the agent's latest finished run on the task.
+    """
 
     card: Card
     text: str
@@ -38,7 +41,10 @@ class Details(Struct, frozen=True):
 
 
 def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Details:
-    """Return the card to which a task or landing belongs. Raise `NotFound` if there is none."""
+    """Return the swarm board's detailed view of a task, given its id or the id of a related task.
+
+    Raise `NotFound` if the task is not on the board.
+    """
     loader, row = Loader(tx, caller), tasks.readable_task(tx, caller, request.task_id)
     loader.add([row])
     stages = Stages(loader)

@@ -1,4 +1,4 @@
-"""Read a swarm's tasks from the store, with everything that precedes and continues them."""
+"""Read a swarm's tasks from the store, along with their related requeues, rework and merge tasks."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _NO_SERIAL: Final = 2**53
 
 
 class Step(Struct, eq=False):
-    """A task or a landing, as a member of a chain."""
+    """A loaded task row (an agent's task or a merge task), with its queue and state as names."""
 
     row: TaskRow
     task_id: str
@@ -37,7 +37,10 @@ class Step(Struct, eq=False):
 
 
 def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
-    """Return the queues that have a landing queue, if the caller may read both."""
+    """Return the names of the swarm queues that the caller may read.
+
+    A queue counts if a merge queue named "NAME.landing" exists and the caller may read that too.
+    """
     queues = tasks.visible_queues(tx, caller)
     return with_landings(
         {each.name for each in queues if each.workspace_id is None and grants.sees_queue(caller, each.name)}
@@ -45,14 +48,20 @@ def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
 
 
 def by_serial(tx: Transaction, statement: str, steps: Iterable[Step], **params: Any) -> dict[int, Any]:
-    """Run a statement that returns at most one row for each task, and return the rows by serial."""
+    """Run a SQL statement for the tasks in `steps`, and return its rows by `serial` (internal task id).
+
+    The statement must return at most one row per task.
+    """
     serials = sorted({step.row.serial for step in steps})
     rows = tx.all(statement, serials=json_text(serials), **params) if serials else []
     return {row.serial: row for row in rows}
 
 
 class Loader:
-    """Collects whole chains. It never returns a task outside the caller's swarms."""
+    """Loads a swarm's tasks along with their related requeues, rework tasks and merge tasks.
+
+    Only tasks in swarm queues that the caller may read are loaded.
+    """
 
     def __init__(self, tx: Transaction, caller: Caller) -> None:
         self.tx = tx
@@ -66,7 +75,10 @@ class Loader:
         self._known: set[str] = set()  # the ids that were loaded or looked for
 
     def add_queues(self, queues: list[str]) -> bool:
-        """Load the next tasks to run and the latest that have ended. Return False if there are others."""
+        """Load the tasks in `queues`, up to `TASKS_MAX` per state. Return False if any were left out.
+
+        The limit keeps the oldest unfinished tasks and the newest finished tasks.
+        """
         own = [number for number, name in self._names.items() if name in queues]
         landings = [
             number
@@ -88,7 +100,7 @@ class Loader:
         return is_complete
 
     def add(self, rows: Iterable[TaskRow]) -> None:
-        """Load some tasks and the rest of their chains."""
+        """Load the tasks in `rows`, plus their originals, requeues, rework tasks and merge tasks."""
         while new := self._keep(rows):
             requeued = [step.row.serial for step in new if step.row.state in FAILED or step.row.requeued_from]
             self._lineages.load(requeued)
@@ -101,7 +113,10 @@ class Loader:
             ]
 
     def chains(self) -> list[Chain[Step]]:
-        """Return the loaded chains whose kind the caller's key covers, oldest first."""
+        """Group the loaded tasks into one `Chain` per task that the user added, oldest first.
+
+        Chains are left out if the caller's API key does not permit the original task's kind.
+        """
         for serial, step in self.steps.items():
             current = self.steps.get(self._lineages.current(serial), step)
             step.requeued_as = None if current is step else current.task_id

@@ -1,4 +1,4 @@
-"""The names and texts by which a swarm's tasks are recognized in the store."""
+"""The task kinds, queue suffix, id prefixes and status messages that mark a swarm's tasks."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
 
 
 def original_id(task_id: str) -> str:
-    """Return the id of the user's task to which a landing or a sent-back task belongs.
+    """Return the original task's id for a merge or rework task: "land:again2:fix" gives "fix".
 
-    If that id has more than about 120 characters, the result is its hash.
+    If the original id has more than about 120 characters, the result is its hash.
     """
     return _PREFIXES.sub("", task_id)
 
 
 def with_landings(queues: Collection[str]) -> list[str]:
-    """Return the queues whose landing queue is among these too, sorted by name."""
+    """Return the sorted names in `queues` whose merge queue, "NAME.landing", is also in `queues`."""
     return sorted(name for name in queues if name + LANDING_QUEUE_SUFFIX in queues)
 
 
 def short_title(title: str, brief: Any) -> str:
-    """Return a task's title without the details that follow the first line of its text.
+    """Shorten an auto-generated title to the first line of the text in `brief`, the task's input.
 
-    A title that the store derives from a brief runs all lines together.
+    The store generates a title by joining all the lines of that text. Any other title is returned unchanged.
     """
     for text in brief.values() if isinstance(brief, dict) else [brief]:
         if isinstance(text, str) and text.strip():

@@ -1,4 +1,7 @@
-"""Recognize the question of a blocked task. Its schema records the kind of problem."""
+"""Recognize the questions that a swarm's task posts to report a problem that blocks it.
+
+Such a question has a tag like "blocked:setup" in the `$comment` of its answer schema.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,10 @@ _KINDS: Final = {TAG + kind: kind for kind in Kind}
 
 
 def kind_in(text: str, schema: Any) -> Kind | None:
-    """Return the kind of problem in a question's text and decoded schema, or None for other questions."""
+    """Return the kind of blocking problem that a question reports, or None for an ordinary question.
+
+    `text` is the question, and `schema` is its decoded answer schema.
+    """
     comment = schema.get("$comment") if isinstance(schema, dict) else None
     if isinstance(comment, str) and comment.startswith(TAG):
         return _KINDS.get(comment.partition(" ")[0], Kind.SETUP)
@@ -37,12 +43,15 @@ def kind_in(text: str, schema: Any) -> Kind | None:
 
 
 def subject_in(schema: Any) -> str:
-    """Return the subject with which the schema of a question about a problem was tagged."""
+    """Return what a blocked task's problem is about, such as the id of a failed dependency.
+
+    This is the text after the first space in the `$comment` of the question's answer `schema`.
+    """
     return str(schema["$comment"]).partition(" ")[2]
 
 
 def description_in(text: str) -> tuple[str, str]:
-    """Return the summary, which may be empty, and the message of a blocked task's question."""
+    """Split the text of a blocked task's question into `(summary, message)`. The summary may be empty."""
     if not text.endswith(ENDING):
         return "", text.removesuffix(RELEASED_ENDING).strip()
     summary, _, message = text.removesuffix(ENDING).partition("\n")

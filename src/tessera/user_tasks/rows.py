@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class Spending(Row, frozen=True):
-    """The cost of a task's model jobs, and the model of the latest one."""
+    """The total cost of a task's LLM calls, and the model that the latest call used."""
 
     serial: int
     cost_usd: float

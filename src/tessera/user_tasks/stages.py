@@ -1,4 +1,4 @@
-"""Decide which column of the board a user's task is in, and why."""
+"""Decide which column (stage) of the swarm's kanban board each task is in, and why."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _LINKS_MAX: Final = 10 * TASKS_MAX
 
 
 class Stage(StrEnum):
-    """A column of the board."""
+    """A column of the swarm's kanban board."""
 
     QUEUED = "queued"
     BLOCKED = "blocked"
@@ -48,7 +48,10 @@ FINAL_STAGES: Final = frozenset(_FINAL.values())
 
 
 class Ask(Struct, frozen=True):
-    """An open question. `problem` is set if it only reports what blocks the task."""
+    """A task's open question.
+
+    A blocked task also reports its problem in the form of a question. `problem` is then the kind of problem.
+    """
 
     question_id: str
     task_id: str
@@ -59,7 +62,10 @@ class Ask(Struct, frozen=True):
 
 
 class Position(Struct, frozen=True):
-    """A task's stage, since when it is there (in microseconds), and what it does or waits for."""
+    """A task's place on the kanban board: its column (`stage`) and what it is doing or waiting for.
+
+    `since` is when the task entered the column, in microseconds since the Unix epoch.
+    """
 
     stage: Stage
     since: int
@@ -70,7 +76,10 @@ class Position(Struct, frozen=True):
 
 
 class Stages:
-    """Reads what the stages of the loaded tasks depend on: questions, checkpoints and dependencies."""
+    """Works out each loaded task's column on the kanban board.
+
+    The constructor reads the open questions, progress and dependencies that this requires.
+    """
 
     def __init__(self, loader: Loader) -> None:
         tx = self._tx = loader.tx
@@ -92,7 +101,7 @@ class Stages:
             self._questions.setdefault(row.serial, []).append(row)
 
     def position(self, chain: Chain[Step]) -> Position:
-        """Return where a task is."""
+        """Return a task's column on the kanban board, with a note on what it is doing or waiting for."""
         last, row = chain.last, chain.last.row
         if last.state == "cancelled":
             return Position(Stage.CANCELLED, row.updated_at, row.cancel_reason or "")
@@ -151,7 +160,10 @@ class Stages:
         return Position(Stage.CHECKING, since, line or "waiting to land")
 
     def _awaited(self, serial: int, seen: set[int]) -> Iterator[Chain[Step]]:
-        """Yield the unfinished tasks that a task depends on. A join stands for its own dependencies."""
+        """Yield the unfinished tasks that the task `serial` depends on.
+
+        A join task, which exists only to bundle many dependencies, is replaced by the tasks that it bundles.
+        """
         for number in self._needs.get(serial, ()):
             if number not in seen and (step := self._loader.steps.get(number)):
                 seen.add(number)
@@ -161,7 +173,10 @@ class Stages:
                     yield chain
 
     def _load_dependencies(self) -> None:
-        """Load the dependencies of the unfinished tasks, and then those of the joins among them."""
+        """Load the dependencies of the unfinished tasks.
+
+        A dependency may be a join task, which only bundles further dependencies. A second pass loads those.
+        """
         loader = self._loader
         for only_joins in (False, True):
             serials = [

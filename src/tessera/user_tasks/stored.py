@@ -1,4 +1,4 @@
-"""The parts of a swarm's outputs and checkpoints that describe a task's progress.
+"""Structs for reading progress from the stored outputs and checkpoints of a swarm's tasks.
 
 Every field is optional, because earlier releases wrote fewer of them and any worker can write anything.
 """
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class Awaited(StrEnum):
-    """What a pull request waits for. The values complete "waiting for"."""
+    """What a pull request is waiting for. Each value is displayed after the words "waiting for"."""
 
     AGENT = "the agent"
     ANSWER = "an answer"
@@ -31,7 +31,7 @@ class Awaited(StrEnum):
 
 
 class Check(Struct, frozen=True):
-    """The result of the local check or of a CI job."""
+    """The result of a CI job or of the local check (the command that must pass before a merge)."""
 
     name: str = ""
     commit: str = ""
@@ -39,7 +39,11 @@ class Check(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """The output of a landing. `why` is set if the work was sent back or refused."""
+    """The output of a merge task.
+
+    `why` is set if the branch was not merged. If the branch was returned to its agent for changes,
+    `sent_back_as` is the id of the rework task.
+    """
 
     landed: str | None = None
     into: str = ""
@@ -63,7 +67,7 @@ class PullRequest(Struct, frozen=True):
 
 
 class Publication(Struct, frozen=True):
-    """The state of a landing that goes through a pull request."""
+    """The state of a merge that goes through a pull request."""
 
     record: PullRequest = PullRequest()
     waiting_for: str | None = None
@@ -82,13 +86,16 @@ class ReviewState(Struct, frozen=True):
 
 
 class Advance(Struct, frozen=True):
-    """The check that passed before the merge queue moved the target."""
+    """The part of a merge task's checkpoint that is saved when it updates the target branch.
+
+    `check` is the check command that passed beforehand.
+    """
 
     check: str | None = None
 
 
 class Checkpoint(Struct, frozen=True):
-    """The checkpoint of an agent's task or of a landing."""
+    """The progress saved by an agent's task (`program`, `model`) or by a merge task (the other fields)."""
 
     program: str = ""
     model: str | None = None

@@ -1,4 +1,4 @@
-"""Read an agent's answer and diff from a task's output."""
+"""Read an agent's final message and diff from a task's output."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class _Output(Struct, frozen=True):
 
 
 class Work(Struct, frozen=True):
-    """An agent's final message and its changes. `is_cut` is true if the stored diff lacks its end."""
+    """An agent's final message and its code changes. `is_cut` is true if the stored diff was truncated."""
 
     answer: str
     branch: str | None
@@ -41,7 +41,10 @@ class Work(Struct, frozen=True):
 
 
 def work_in(output: Raw | bytes | None) -> Work | None:
-    """Return the work in a task's JSON output, or None if it is not the output of a swarm's agent."""
+    """Parse an agent's final message, branch and diff from a task's JSON output.
+
+    Return None if the output did not come from a swarm's agent.
+    """
     found = stored.decode(bytes(output or b""), _Output)
     if found is None:
         return None

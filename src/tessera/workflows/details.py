@@ -1,4 +1,4 @@
-"""Load the titles, errors and history of the few tasks of a workflow that a page names."""
+"""Load titles, errors and history for just those tasks of a workflow that the web UI displays."""
 
 from __future__ import annotations
 
@@ -25,14 +25,21 @@ STEPS_MAX: Final = 5_000
 
 
 class AskDetails(Struct, frozen=True):
-    """A request for the titles of `named` and the history of `timed`, all from the caller's `Workflow`."""
+    """A request for the details of some tasks of a workflow.
+
+    `named` lists the tasks that need a title, and `timed` those that also need a timeline. The tasks must
+    come from a `Workflow` that was loaded for the same caller.
+    """
 
     named: Sequence[Member]
     timed: Sequence[Member]
 
 
 class Details(Struct, frozen=True):
-    """Titles, remarks and phases by task. A remark is a question, a cancellation reason or an error."""
+    """The titles, remarks and timelines (`phases`) of some tasks, keyed by internal task id.
+
+    A remark is a question, a cancellation reason or an error.
+    """
 
     titles: dict[int, str]
     remarks: dict[int, str]
@@ -44,14 +51,17 @@ class Details(Struct, frozen=True):
 
 
 class AskHistory(Struct, frozen=True):
-    """A request for a task's history, with the steps that follow the number `after`."""
+    """A request for a task's history. Only steps numbered higher than `after` are included."""
 
     task_id: str
     after: int = 0
 
 
 class History(Struct, frozen=True):
-    """One task's phases, its steps, and the cost of each lease by fencing token."""
+    """One task's timeline of attempts and waits (`phases`), its steps and its costs.
+
+    `costs` maps a lease's fencing token to the cost of the LLM calls made under that lease.
+    """
 
     phases: list[Phase]
     steps: list[StepOutline]
@@ -60,7 +70,11 @@ class History(Struct, frozen=True):
 
 
 def details(tx: Transaction, runtime: Runtime, caller: Caller, request: AskDetails) -> Details:
-    """Return the details of some tasks. A workspace's key gets no titles, because they reveal the brief."""
+    """Return the titles, remarks and timelines of the requested tasks.
+
+    An API key that belongs to a workspace gets no titles. Titles can quote a task's input, which such a key
+    may read only while it holds the lease.
+    """
     serials = sorted({member.serial for member in (*request.named, *request.timed)})
     remarks = tx.all("workflow_remarks", serials=json_text(serials))
     return Details(
@@ -71,7 +85,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: AskDetai
 
 
 def history(tx: Transaction, runtime: Runtime, caller: Caller, request: AskHistory) -> History:
-    """Return a task's history. It has no steps if the caller may not read them."""
+    """Return a task's timeline, steps and costs. Steps are included only if the caller may read them."""
     task = tasks.readable_task(tx, caller, request.task_id)
     steps = []
     if tasks.shows_brief(caller, task):

@@ -1,4 +1,4 @@
-"""Fold the similar tasks of a workflow into groups, so that a graph of any size has a few dozen nodes."""
+"""Collapse a workflow's similar tasks into groups ("folds"), so that its graph has a few dozen nodes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ T = TypeVar("T", bound=Hashable)
 
 
 class Node(Struct, eq=False):
-    """One task, or a fold of several. `urgent` lists a fold's first failed and parked tasks."""
+    """A node in the workflow graph: one task, or a collapsed group of similar tasks (a "fold").
+
+    For a group, `urgent` lists the first few tasks that have failed or are waiting for input.
+    """
 
     members: list[Member]
     parent: Node | None
@@ -33,7 +36,7 @@ class Node(Struct, eq=False):
 
     @property
     def first(self) -> Member:
-        """The oldest task."""
+        """The oldest task in the node."""
         return self.members[0]
 
     @property
@@ -48,12 +51,12 @@ class Node(Struct, eq=False):
 
     @property
     def state(self) -> str:
-        """The most urgent state among the tasks."""
+        """The most urgent state among the node's tasks, with "dead" the most urgent and "done" the least."""
         return next(reversed(self.counts))
 
     @property
     def kinds(self) -> str:
-        """The kinds of the tasks, abbreviated."""
+        """A label with the kinds of the node's tasks, such as "fetch, index and 3 more"."""
         kinds = list(dict.fromkeys(member.kind for member in self.members))
         return ", ".join(kinds[:2]) + (f" and {len(kinds) - 2:,} more" if kinds[2:] else "")
 
@@ -99,7 +102,10 @@ def group(siblings: Sequence[Member], parent: Node | None = None) -> list[Node]:
 
 
 def levels(before: Mapping[T, Iterable[T]]) -> dict[T, int]:
-    """Return the length of the longest path to each key. A cycle is broken at its first key."""
+    """Return each node's depth in a dependency graph: the length of the longest path that leads to it.
+
+    `before` maps each node to the nodes that precede it. A cycle is broken at the first of its nodes found.
+    """
     level, missing = dict.fromkeys(before, 0), dict.fromkeys(before, 0)
     after = defaultdict(list)
     for item, others in before.items():
@@ -122,7 +128,10 @@ def levels(before: Mapping[T, Iterable[T]]) -> dict[T, int]:
 
 
 def _stages(siblings: Sequence[Member]) -> list[tuple[list[Member], bool]]:
-    """Split tasks by dependency level. In a long chain, join neighboring levels and flag the result."""
+    """Group tasks by dependency depth. If there are too many groups, merge neighboring ones.
+
+    Return each group with a flag that is True if the group spans several depths.
+    """
     by_level = defaultdict(list)
     for member, level in levels({member: member.dependencies for member in siblings}).items():
         by_level[level].append(member)

@@ -52,7 +52,7 @@ class Member(Struct, eq=False):
 
     @property
     def is_cause(self) -> bool:
-        """True if the task is dead, and none of its children or dependencies is."""
+        """True if the task is a root cause of failure: it is dead, with no dead child or dependency."""
         return self.state == "dead" and all(
             other.state != "dead" for other in (*self.children, *self.dependencies)
         )
@@ -74,7 +74,10 @@ def state_of(row: MemberRow | TaskRow) -> str:
 
 
 def counts(members: Iterable[Member]) -> dict[str, int]:
-    """Count tasks by state, from done to dead. States without tasks are omitted."""
+    """Count tasks by state, ordered from least urgent ("done") to most urgent ("dead").
+
+    States without tasks are omitted.
+    """
     found = Counter(member.state for member in members)
     return {state: found[state] for state in reversed(URGENCY) if state in found}
 
@@ -108,7 +111,7 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
 
 
 def _connected(start: int, rows: list[MemberRow], links: Sequence[Link]) -> list[MemberRow]:
-    """Drop the tasks that are linked to `start` only through tasks that are not in `rows`."""
+    """Return the tasks in `rows` that are reachable from `start` through other tasks in `rows`."""
     pairs = [(row.serial, other) for row in rows for other in (row.parent, row.requeued_from) if other]
     neighbors = defaultdict(list)
     for one, other in (*pairs, *((link.waiter, link.prerequisite) for link in links)):
@@ -123,7 +126,10 @@ def _connected(start: int, rows: list[MemberRow], links: Sequence[Link]) -> list
 
 
 def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Member]:
-    """Map each task's serial to its member, which all tasks in a chain of requeues share."""
+    """Build a `Member` for each task row, and return them by `serial` (internal task id).
+
+    A requeued task maps to the `Member` of its latest replacement, which also takes over its cost.
+    """
     by_serial = {
         row.serial: Member(
             row.serial,
@@ -153,7 +159,10 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
 def _link(
     start: Member, by_serial: dict[int, Member], rows: Sequence[MemberRow], links: Sequence[Link]
 ) -> list[Member]:
-    """Set each member's relatives. Omit the children that a requeue from scratch left behind."""
+    """Set each workflow task's `parent`, `children` and `dependencies`, and return the tasks.
+
+    If a parent was requeued from scratch, the children of its earlier run are left out.
+    """
     kept = set()
     for row in rows:
         if row.parent is not None and (parent := by_serial.get(row.parent)) is not None:

@@ -1,4 +1,4 @@
-"""Divide a task's life into attempts and waits, according to its events."""
+"""Build a task's timeline from its events: a series of phases, each an attempt or a wait."""
 
 from __future__ import annotations
 
@@ -29,10 +29,11 @@ _ENDS_WAIT: Final = {"dependencies_met": "dependencies", "parent_ready": "childr
 
 
 class Phase(Struct):
-    """An attempt or a wait, with times in microseconds.
+    """One period in a task's timeline: an attempt or a wait, with times in microseconds.
 
-    `ended_by` is the type of the event that ended the phase, or empty if the phase continues. The kind
-    `unknown` covers the time whose events were removed or lie too far apart to be found.
+    `ended_by` is the type of the event that ended the phase, or empty if the phase continues. `kind` is
+    "unknown" if the period's events were removed, or were not found because the search of the event log is
+    capped.
     """
 
     kind: str
@@ -44,7 +45,7 @@ class Phase(Struct):
 
 
 def phases(task: Member, events: Sequence[TransitionRow], now: int) -> list[Phase]:
-    """Return a task's phases, oldest first."""
+    """Build a task's timeline of attempts and waits from its events, oldest first."""
     found: list[Phase] = []
     current: Phase | None = Phase("unknown", task.created_at, now)
     for event in events:

@@ -1,4 +1,4 @@
-"""Row types for the statements of workflows."""
+"""Row types for the SQL statements that read workflows."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class MemberRow(Row, frozen=True):
-    """A task of a workflow, with the cost of its model jobs."""
+    """A task of a workflow, with the total cost of its LLM calls."""
 
     serial: int
     task_id: str
@@ -41,7 +41,7 @@ class TransitionRow(Row, frozen=True):
 
 
 class LeaseCostRow(Row, frozen=True):
-    """The cost of the model jobs of one lease."""
+    """The total cost of the LLM calls made under one lease."""
 
     fencing_token: int
     cost_usd: float | None

@@ -49,7 +49,10 @@ class StepBackend(JournalCallableOperationBackend[None]):
         self._agent = agent_name
 
     def bind(self, operation: DurableOperation[Any, Any, Any]) -> BoundDurableOperation[Any, Any, Any]:
-        """Make the operation report its model usage, and pass its parameters to `execute`."""
+        """Bind a Pydantic AI operation so that it runs as a step and records its LLM usage.
+
+        The operation's parameters are prepended to its cache key, which is how `execute` receives them.
+        """
 
         async def handler(parameters: Any) -> Any:
             result = await operation.handler(parameters)
@@ -61,7 +64,10 @@ class StepBackend(JournalCallableOperationBackend[None]):
         return super().bind(replace(operation, handler=handler, cache_identity=identity))
 
     def execution_attempt(self) -> int:
-        """Return the task's attempt number, with which consumers can drop an interrupted stream's events."""
+        """Return the task's attempt number.
+
+        Code that reads an agent's streamed events can use it to discard events from an interrupted attempt.
+        """
         return task_context().lease.attempts
 
     async def execute(
@@ -91,14 +97,18 @@ class StepBackend(JournalCallableOperationBackend[None]):
         if recorded["options"] != options and is_concurrent.get():
             raise CodeChanged(
                 context.task_id,
-                f"step {label!r} was recorded with other instructions, settings or output type, and may "
-                "belong to another run. Concurrent runs of an agent must differ in their prompt or deps",
+                f"step {label!r} was recorded with different instructions, settings or output type. If the "
+                "task runs this agent several times concurrently, the runs must differ in their prompt or "
+                "deps so that a replay can tell the runs apart",
             )
         record_durable_unit(executed=executed)
         return recorded["result"]
 
     def _label(self, operation_id: DurableOperationId, name: str, parameters: Any) -> str:
-        """Return the step's name. It is part of the identity, so changing it would repeat recorded calls."""
+        """Return the step name for an operation, such as "support: model".
+
+        Replay finds recorded steps by name, so changing this format would make existing tasks repeat calls.
+        """
         match operation_id:
             case ModelRequestId(streaming=streaming):
                 return f"{self._agent}: model stream" if streaming else f"{self._agent}: model"
@@ -109,12 +119,12 @@ class StepBackend(JournalCallableOperationBackend[None]):
 
 @dataclass(frozen=True)
 class _WithParameters(CacheIdentity[Any]):
-    """Puts an operation's typed parameters in front of its opaque cache key."""
+    """Prepends an operation's parameters to its cache key, so that `StepBackend.execute` can read them."""
 
     wrapped: CacheIdentity[Any]
 
     def project(self, params: Any) -> tuple[object, ...]:
-        """Return the parameters, followed by the original key."""
+        """Return the cache key: `params`, followed by the parts of the `wrapped` identity's key."""
         return (params, *self.wrapped.project(params))
 
 

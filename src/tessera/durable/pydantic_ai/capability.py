@@ -1,4 +1,4 @@
-"""The capability that makes a Pydantic AI agent durable inside a task function."""
+"""`TesseraDurability`, a Pydantic AI capability (plugin) that records an agent's calls as steps."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def _unrecordable(error: Exception) -> Failed:
 class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
     """Records an agent's model requests and tool calls as steps, so that a crash does not repeat them.
 
-    Inside a task function, a tool that requires approval parks the task until a person answers. Outside a
-    task, the capability has no effect. The agent needs a `name`.
+    Inside a task function, a tool that requires approval makes the task wait until a person answers. Outside
+    a task, the capability has no effect. The agent needs a `name`.
 
     Example:
         agent = Agent(model, name="support", capabilities=[TesseraDurability()])
@@ -93,12 +93,19 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         return conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
     def get_run_clock(self) -> None:
-        """Use the system clock. Note the caller: unlike `wrap_run`, this hook runs in its asyncio task."""
+        """Remember which asyncio task or thread started the agent run. Return None (the system clock).
+
+        `wrap_run` needs to know the caller, but runs in a separate asyncio task. This hook runs in the
+        caller's own task.
+        """
         if self.in_durable_context:
             _caller.set(groups.calling_branch(task_context()))
 
     async def wrap_run(self, ctx: RunContext[AgentDepsT], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        """Identify the run by its prompt, history and `deps`, and keep its steps apart from other runs'."""
+        """Run the agent in its own step group, identified by the prompt, history and `deps`.
+
+        The group keeps a replay from confusing the steps of different agent runs.
+        """
         if not self.in_durable_context:
             return await handler()
         inputs = stable([ctx.prompt, ctx.messages]), ctx.deps

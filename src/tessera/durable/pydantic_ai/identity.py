@@ -48,8 +48,9 @@ def stable(value: Any) -> Any:
 def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
     """Return a digest that distinguishes an operation from the others in the same agent run.
 
-    Model requests and tool calls are identified by their place in the run. Their content follows from
-    recorded results, apart from dynamic instructions and default arguments, which must not cause a new call.
+    A model request or tool call is identified by its position in the run, not by its content. Dynamic
+    instructions and default arguments can change the content between replays, and that must not cause the
+    call to be repeated.
     """
     identity: object
     match parameters:
@@ -63,7 +64,10 @@ def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
 
 
 def options_digest(request: ModelRequestParams) -> str:
-    """Return a digest of the options that can differ between runs that have the same prompt and `deps`."""
+    """Return a digest of a model request's model id, static instructions, settings and output type.
+
+    It tells apart agent runs with the same prompt and `deps`.
+    """
     parameters, settings = request.model_request_parameters, request.model_settings or {}
     options = [
         request.model_id,
