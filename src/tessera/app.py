@@ -186,7 +186,7 @@ def restore(
 
         if force:
             raise InvalidRequest(
-                "a store on D1 cannot be replaced by a backup; restore into an empty D1 database, without "
+                "a store on D1 cannot be replaced by a backup; restore into an empty database, without "
                 "`force`"
             )
         return d1.restore(os.fsdecode(file), url, runtime, unsound=unsound, on_progress=tell)

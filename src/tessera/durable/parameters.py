@@ -139,8 +139,8 @@ class Parameters:
         for index, each in enumerate(self._full.parameters.values()):
             if each.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
                 raise TypeError(
-                    f"task {self._name} takes {each}, but arguments are stored by name; replace it with one "
-                    "list or dict parameter"
+                    f"task {self._name} takes {each}, but arguments are stored by name; take a list or a "
+                    "dict as a single parameter instead"
                 )
             if index == 0 and each.name in ("self", "cls"):
                 raise TypeError(
