@@ -1,4 +1,4 @@
-"""The agent programs that Tessera knows by name, with one record for each.
+"""The supported agent programs (Claude Code, Codex and others), each with an `AgentProgram` record.
 
 Hooks import this package on every agent event, so it must stay quick to import.
 """

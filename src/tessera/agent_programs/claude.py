@@ -1,4 +1,4 @@
-"""Claude Code."""
+"""How to find, configure and run the agent program Claude Code."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Codex."""
+"""How to find, configure and run the agent program Codex."""
 
 from __future__ import annotations
 

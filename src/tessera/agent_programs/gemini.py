@@ -1,4 +1,4 @@
-"""Gemini CLI."""
+"""How to find, configure and run the agent program Gemini CLI."""
 
 from __future__ import annotations
 

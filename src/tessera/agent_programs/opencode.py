@@ -1,4 +1,4 @@
-"""opencode."""
+"""How to find, configure and run the agent program opencode."""
 
 from __future__ import annotations
 

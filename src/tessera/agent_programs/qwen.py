@@ -1,4 +1,4 @@
-"""Qwen Code."""
+"""How to find, configure and run the agent program Qwen Code."""
 
 from __future__ import annotations
 

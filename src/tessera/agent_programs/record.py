@@ -1,4 +1,4 @@
-"""The record that describes an agent program."""
+"""`AgentProgram`, which describes how to find, configure and run a coding agent such as Claude Code."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Settings = dict[str, Any]  # a program's parsed configuration files
 
 
 class Adapter(NamedTuple):
-    """An npm package that implements the Agent Client Protocol (ACP) for a program that lacks it."""
+    """An npm package that adds Agent Client Protocol (ACP) support to an agent program."""
 
     package: str
     version: str
@@ -19,17 +19,19 @@ class Adapter(NamedTuple):
 
 
 class Provider(NamedTuple):
-    """What a program needs to reach one provider of models."""
+    """The environment variables and URLs that an agent program needs to reach one LLM provider."""
 
     variables: tuple[str, ...] = ()  # names or globs
     urls: tuple[str, ...] = ()  # may contain `$NAME` and `${NAME:-default}`
 
 
 class Directory(NamedTuple):
-    """A directory in which a program keeps the user's files. In a sandbox, a private one replaces it.
+    """A directory in which an agent program keeps the user's files, such as `~/.claude`.
 
-    It is `$variable/subdirectory`, or `default` in the home directory if the variable is not set. The private
-    one gets only the files that are named here, so the user's conversations stay outside.
+    Its path is `$variable/subdirectory`. If the variable is not set, the path is `~/default`.
+
+    A sandboxed agent gets a private replacement for the directory. The replacement has only the files listed
+    in `copied`, `linked`, `logins` and `placeholders`, so the user's conversations stay outside the sandbox.
     """
 
     default: str
@@ -41,7 +43,7 @@ class Directory(NamedTuple):
     placeholders: Mapping[str, str] = {}  # files to create, unless one of the user's is linked in their place
 
     def path(self, environ: Mapping[str, str]) -> Path:
-        """Return the user's directory in the given environment."""
+        """Return this directory's path outside the sandbox, given the environment variables `environ`."""
         if override := environ.get(self.variable):
             return Path(override) / self.subdirectory
         return Path(environ.get("HOME") or Path.home()) / self.default
@@ -79,12 +81,12 @@ class AgentProgram(NamedTuple):
 
     @property
     def directories(self) -> tuple[Directory, ...]:
-        """The configuration directory and all others."""
+        """All of the program's directories: `config`, followed by `other_directories`."""
         return (self.config, *self.other_directories)
 
     @property
     def config_variable(self) -> str:
-        """The environment variable that moves the configuration directory."""
+        """The environment variable that overrides the configuration directory's path."""
         return self.config.variable
 
     def config_directory(self, environ: Mapping[str, str]) -> Path:
@@ -92,19 +94,19 @@ class AgentProgram(NamedTuple):
         return self.config.path(environ)
 
     def model_arguments(self, model: str | None) -> tuple[str, ...]:
-        """Return the command-line arguments that select a model, or none for the program's default."""
+        """Return the command-line arguments that select `model`, or `()` if `model` is None."""
         return (self.model_flag, model) if model else ()
 
 
 def table(settings: object, *keys: str) -> Settings:
-    """Return a nested table, or an empty one if it is missing or is not a table."""
+    """Return the nested dict `settings[key1][key2]...`, or `{}` if it is missing or is not a dict."""
     for key in keys:
         settings = settings.get(key) if isinstance(settings, dict) else None
     return settings if isinstance(settings, dict) else {}
 
 
 def strings(*values: object) -> tuple[str, ...]:
-    """Return the values that are non-empty strings."""
+    """Return `values` without the items that are empty or are not strings."""
     return tuple(value for value in values if isinstance(value, str) and value)
 
 

@@ -27,15 +27,21 @@ _ids = itertools.count(1)
 
 
 class Agent:
-    """One ACP session. It keeps no state, because the prompt and the worktree show what is left to do."""
+    """One Agent Client Protocol session of the scripted agent.
+
+    It keeps no state, because the prompt and the worktree show what is left to do.
+    """
 
     def __init__(self, tools: list[str], pause_seconds: float) -> None:
-        """`tools` is the command of the MCP server with the task's tools."""
+        """Create a session. `tools` is the command line of the MCP server with the task's tools."""
         self._tools = tools
         self._pause_seconds = pause_seconds
 
     def work(self, prompt: str) -> None:
-        """Perform one turn. Its last message becomes the commit message."""
+        """Act out the script's steps for the task in `prompt`.
+
+        The agent's last message becomes the commit message.
+        """
         task = next((task for task in SCRIPT["tasks"] if f"# Your task: {task['title']}\n" in prompt), None)
         if task is None:
             self._say("This task is not in the script.\nFAILED: a scripted agent cannot do new tasks")
@@ -82,7 +88,7 @@ class Agent:
         return tests.returncode == 0
 
     def _ask(self, question: str, answers: list[str]) -> None:
-        """Park the task until a person answers."""
+        """Ask a person a question, which parks the task (it waits for the answer)."""
         self._say("The task leaves a choice open. I will check the README first.")
         self._report_call("Read README.md", "read", locations=[{"path": str(Path("README.md").absolute())}])
         self._say("The README does not decide it, so I will ask.")
@@ -111,7 +117,7 @@ class Agent:
 
 
 def serve(pause_seconds: float) -> None:
-    """Respond to the client's requests until it disconnects."""
+    """Serve Agent Client Protocol requests on stdin and stdout until the client disconnects."""
     agent = Agent([], pause_seconds)
     for line in sys.stdin:
         match json.loads(line):
@@ -128,7 +134,7 @@ def serve(pause_seconds: float) -> None:
 
 
 def review(pause_seconds: float) -> None:
-    """Approve the change in the prompt, unless the script has an objection to it."""
+    """Read a review prompt from stdin and print a verdict: approve, unless `script.toml` objects."""
     prompt = sys.stdin.read()
     objections = [task["objection"] for task in SCRIPT["tasks"] if "objection" in task]
     comment = next((objection["comment"] for objection in objections if objection["to"] in prompt), None)

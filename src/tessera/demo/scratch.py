@@ -73,9 +73,10 @@ class Scratch:
 
 @contextmanager
 def created(directory: Path | None, pause_seconds: float) -> Iterator[Scratch]:
-    """Create the demo in a directory or in a temporary one, and isolate this process's environment.
+    """Context manager that creates the demo in `directory` (default: a temporary directory).
 
-    Raise `InvalidRequest` if the directory has other content, or if a demo is running in it.
+    It also changes `os.environ`, so that the demo ignores the user's Tessera and git settings. Raise
+    `InvalidRequest` if the directory has other content, or if a demo is running in it.
     """
     if shutil.which("git") is None:
         raise InvalidRequest("the demo needs git, which is not in the PATH: install it and try again")
@@ -95,7 +96,7 @@ def created(directory: Path | None, pause_seconds: float) -> Iterator[Scratch]:
 
 
 def _isolate_environment(scratch: Scratch) -> None:
-    """Keep the user's store, keys, state directory and git settings out of the demo."""
+    """Change `os.environ` so that the demo ignores the user's store, keys, state and git settings."""
     for name in [name for name in os.environ if name.startswith(("TESSERA_", "GIT_"))]:
         del os.environ[name]
     os.environ.update(

@@ -47,7 +47,7 @@ _READING: Final = ("read", "search", "fetch")  # a sandbox limits these
 
 @dataclass(frozen=True)
 class Agent:
-    """A program, with what it may do and spend without approval."""
+    """An agent program, with its permission rules and its budget per task."""
 
     program: Program
     rules: Rules
@@ -57,13 +57,13 @@ class Agent:
 
 
 class AcpHandler(TaskHandler):
-    """Gives each lease to a program that implements the Agent Client Protocol (ACP)."""
+    """Runs each claimed task with an agent program, over the Agent Client Protocol (ACP)."""
 
     rules = task_prompt.FOR_AGENTS
     keeps_worktree = True
 
     def __init__(self, settings: Settings) -> None:
-        """Raise `InvalidRequest` if a program, including a fallback, is not installed."""
+        """Locate the configured agent programs. Raise `InvalidRequest` if any is not installed."""
         super().__init__(settings)
         self._agents: dict[Choice, Agent] = {}
         is_sandboxed = self._workspaces.sandbox is not None
@@ -154,7 +154,10 @@ class AcpHandler(TaskHandler):
         if asker.pending is not None:
             return None if await asyncio.to_thread(asker.was_just_answered) else asker.pending
         if turn is None and is_resumed and not (context.stopping or conversation.has_worked):
-            raise Failed("the agent seems stuck: it has done nothing for the length of a whole lease")
+            raise Failed(
+                "the agent seems stuck: it produced no output between being resumed and the end of its lease."
+                " Check that the agent program works and can reach its model"
+            )
         if turn is None:
             return None
         if usage.limit is not None and usage.has_stopped_at_limit:
@@ -171,7 +174,7 @@ class AcpHandler(TaskHandler):
         usd_max: float | None,
         tools: ToolSocket,
     ) -> bool:
-        """Open and configure the session. Return True if it is the checkpoint's session, not a new one."""
+        """Open and configure the agent's session. Return True if an earlier session was resumed."""
         session = saved.session or saved.continues
         session_usd = await asyncio.to_thread(feedback.session_usd, context, session)
         await conversation.start()
@@ -187,7 +190,10 @@ class AcpHandler(TaskHandler):
 
 
 async def _run_turn(conversation: Conversation, context: Context, prompt: str, job: ModelJob) -> Turn | None:
-    """Run one turn. Return None if the worker must stop first, or if the lease is about to expire."""
+    """Send `prompt` to the agent and wait until its turn ends.
+
+    Return None if the worker must stop first, or if the lease is about to expire.
+    """
     turn = asyncio.ensure_future(conversation.ask(prompt))
     interrupted = asyncio.ensure_future(context.told())
     recording = asyncio.ensure_future(_keep_recording(conversation, job))
@@ -210,13 +216,16 @@ async def _keep_recording(conversation: Conversation, job: ModelJob) -> None:
 
 
 def _record_end(conversation: Conversation, job: ModelJob, turn: Turn | None) -> None:
-    """Record the turn's final usage, however it ended."""
+    """Record a turn's final token usage and cost, even if the turn failed or was interrupted."""
     run = conversation.run
     if turn is not None or conversation.has_worked or run.cost_usd:
         job.note(run, "completed" if turn is not None and turn.stop_reason == "end_turn" else "incomplete")
 
 
 def _turn_seconds(lease: Lease) -> float:
-    """Return the time limit of a turn. Longer work continues in the same conversation under a new lease."""
+    """Return how long an agent's turn may run: the lease's maximum length, minus time to clean up.
+
+    If the agent needs longer, the task is released and the next lease resumes the conversation.
+    """
     seconds = (instant_us(lease.hard_expires_at) - instant_us(lease.claimed_at)) / SECOND_US
     return seconds - min(RESERVED_SECONDS, seconds / 4)

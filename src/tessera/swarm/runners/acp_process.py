@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 
 class CannotStart(Exception):
-    """The program cannot work on any task: it does not start, is not logged in, or rejects a setting."""
+    """The agent program is unusable: it does not start, is not logged in, or rejects a setting."""
 
 
 class AcpProcess:
@@ -46,9 +46,9 @@ class AcpProcess:
         log: Path,
         access: Access = NO_ACCESS,
     ) -> None:
-        """Start the program with its stderr in the file `log`. Raise `CannotStart` if that fails.
+        """Start the agent program, with its stderr in the file `log`. Raise `CannotStart` on failure.
 
-        In a sandbox, it gets `access` in addition to what the program itself needs.
+        In a sandbox, the process is granted `access` in addition to what the agent program always needs.
         """
         self._name = program.name
         self._log = log
@@ -68,15 +68,16 @@ class AcpProcess:
             self._granted = cleanup.pop_all()
 
     async def connect(self, client: acp.Client) -> None:
-        """Open `connection`, which passes the program's requests and notifications to `client`."""
+        """Open `self.connection`, which passes the agent's requests and notifications to `client`."""
         logging.getLogger("acp").setLevel(logging.CRITICAL)  # it logs every message that it does not know
         reader, writer = await self._child.streams(LINE_BYTES_MAX)
         self.connection = acp.connect_to_agent(client, writer, reader)
 
     async def set_up(self, request: Awaitable[T], action: str, advice: str = "") -> T:
-        """Return the response to a request that precedes the first prompt, or raise `CannotStart`.
+        """Await a start-up request and return its response. Raise `CannotStart` if it fails.
 
-        `action` completes "refused to …" in the error message, and `advice` follows it.
+        If the agent program rejects the request, the error reads "NAME refused to `action`", followed by
+        `advice`.
         """
         try:
             return await asyncio.wait_for(request, START_SECONDS)
@@ -89,12 +90,12 @@ class AcpProcess:
             raise CannotStart(f"{self._name} exited during start-up: {await self.exit_report()}") from None
 
     def check_login(self, error: acp.RequestError) -> None:
-        """Raise `CannotStart` if an error means that the program is not logged in."""
+        """Raise `CannotStart` if `error` means that the agent program is not logged in."""
         if error.code == NOT_LOGGED_IN:
             raise CannotStart(f"{self._name} is not logged in: start it once by hand to log in") from error
 
     async def exit_report(self) -> str:
-        """Describe how the process exited, followed by the end of its stderr."""
+        """Return a description of how the process exited, with the end of its stderr."""
         status = "it closed the connection"
         if await self._child.wait_async(GRACE_SECONDS):
             code = self._child.exit_code()

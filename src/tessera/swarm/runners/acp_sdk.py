@@ -1,8 +1,8 @@
 """Import the Agent Client Protocol (ACP) SDK faster. Import its names from this module.
 
-The SDK has about 300 pydantic models. Pydantic parses the source code of each one to find descriptions for
-its fields, which only a generated JSON schema would show, and builds validators for all of them, although few
-are used. For the SDK alone, this module turns off the descriptions and builds each validator on first use.
+The SDK defines about 300 pydantic models, of which Tessera uses few. By default, pydantic parses each model's
+source code for field descriptions and builds its validator on import. This module turns the descriptions off
+and builds each validator on first use. Models outside the SDK are not affected.
 """
 
 from __future__ import annotations
@@ -29,7 +29,11 @@ _CAN_DEFER = tuple(map(int, pydantic.VERSION.split(".")[:2])) >= (2, 14)
 
 
 def _configure_models() -> None:
-    """Configure the models' base class. Importing it the usual way would first define all the models."""
+    """Turn off field descriptions and eager validators in the base class of the SDK's pydantic models.
+
+    This must happen before the models are defined. `acp/__init__.py` would define them all, so the base class
+    is imported without running that file.
+    """
     if "acp" in sys.modules or (spec := importlib.util.find_spec("acp")) is None:
         return
     sys.modules["acp"] = importlib.util.module_from_spec(spec)
@@ -42,7 +46,11 @@ def _configure_models() -> None:
 
 
 def _define_models() -> None:
-    """Import the SDK. Its unions derive from `RootModel` instead of its base class, and copy its settings."""
+    """Import the SDK's pydantic models, with validators deferred for its union types too.
+
+    The union types derive from `pydantic.RootModel`, not from the SDK's base class, so the configuration of
+    `RootModel` is changed during the import.
+    """
     settings = pydantic.RootModel.model_config
     pydantic.RootModel.model_config = {**settings, "defer_build": _CAN_DEFER}
     try:

@@ -1,7 +1,10 @@
-"""Derive what a task may do and spend from the questions that people have answered.
+"""Look up which actions and extra spending people have approved for a task.
 
-A request is identified by the text of its question, so an answer allows exactly what the person read. Nothing
-is taken from the checkpoint. The agent's tools can neither ask such a question nor answer one.
+Each approval is a person's answer to a question. A request is identified by the text of its question, so an
+answer allows exactly what the person read.
+
+An agent must not be able to approve its own requests. Its tools can neither ask nor answer approval
+questions. The agent can write the task's checkpoint, so approvals are never read from there.
 """
 
 from __future__ import annotations
@@ -22,7 +25,10 @@ _UNREADABLE: Final = (Forbidden, NotFound, ScopeDenied)  # removed by retention,
 
 
 def decision_of(question: Question) -> str | None:
-    """Return `ALLOW`, `ALWAYS` or `REFUSE` if a question asks for an approval and has such an answer."""
+    """Return a person's answer to an approval question: `ALLOW`, `ALWAYS` or `REFUSE`.
+
+    Return None if the question is not an approval question or has none of these answers.
+    """
     schema, answer = question.answer_schema, question.answer
     is_approval = (
         question.question.startswith(APPROVAL_PREFIX) and isinstance(schema, dict) and "enum" in schema
@@ -31,17 +37,21 @@ def decision_of(question: Question) -> str | None:
 
 
 class Approvals:
-    """The decisions that apply to one task. Creating it and `refresh` query the store.
+    """The answers that people have given to one task's permission and spending requests.
 
-    A requeued task keeps what its predecessors were allowed to do. It asks again about what they were
-    refused, and gets a new budget.
+    The constructor and `refresh` query the store. A requeued task inherits the permissions granted to the
+    tasks that it replaces, but not their refusals or their spending approvals.
 
     Attributes:
-        spending: The decisions about the task's budget, by the request's key.
+        spending: `ALLOW` or `REFUSE` for each request to exceed the task's budget, by `Request.key`.
     """
 
     def __init__(self, store: Tessera, task_id: str, relatives: Sequence[str] = ()) -> None:
-        """Read the decisions. `relatives` are the other tasks that share this task's budget."""
+        """Load the task's approvals from the store.
+
+        `relatives` are the ids of the tasks that share this task's budget. Their spending approvals apply
+        too.
+        """
         self._store = store
         self._task_id = task_id
         self._inherited: dict[str, str] = {}
@@ -52,7 +62,7 @@ class Approvals:
         self.refresh()
 
     def refresh(self) -> None:
-        """Read the answers that the task's own questions have received since."""
+        """Reload the answers to this task's questions from the store."""
         self._decisions = self._inherited | _decisions(self._store, self._task_id)
         self.spending = {
             Request("spend", text.removeprefix(_SPEND).removesuffix("?")).key: decision
@@ -61,14 +71,16 @@ class Approvals:
         }
 
     def decision(self, request: Request) -> str | None:
-        """Return `ALLOW` or `REFUSE` according to the latest answer, or None if there is no answer."""
+        """Return the latest answer to `request` (`ALLOW` or `REFUSE`), or None if it has no answer."""
         return self._decisions.get(request.question)
 
 
 def budget_relatives(store: Tessera, task_id: str) -> list[str]:
-    """Return the other tasks of a task's queue that were split from the same original task, including it.
+    """Return the ids of the other tasks that share a task's budget.
 
-    They share one budget, because an agent could otherwise multiply its own by splitting.
+    These are the tasks in the same queue that are connected to it by splits: its parent, children, siblings
+    and so on. They share one budget because an agent could otherwise multiply its budget by splitting its
+    task.
     """
     own = store.task(task_id)
     found, seen, pending = [], {task_id}, [own]
@@ -90,7 +102,10 @@ def _predecessors(store: Tessera, task_id: str) -> Iterator[str]:
 
 
 def _allowed(store: Tessera, task_id: str, *, spending: bool) -> dict[str, str]:
-    """Return another task's approvals: either those about its budget, or all others."""
+    """Return the requests of `task_id` that a person allowed, by the question's text.
+
+    If `spending` is True, return only spending requests. Otherwise return only permission requests.
+    """
     with suppress(*_UNREADABLE):
         return {
             text: decision
@@ -101,7 +116,7 @@ def _allowed(store: Tessera, task_id: str, *, spending: bool) -> dict[str, str]:
 
 
 def _decisions(store: Tessera, task_id: str) -> dict[str, str]:
-    """Return the decisions on a task's questions, by the question's text."""
+    """Return `ALLOW` or `REFUSE` for each answered approval question of a task, by the question's text."""
     page = store.questions(task_id, limit=PAGE_MAX)
     questions = list(page.questions)
     while page.next is not None:

@@ -1,4 +1,4 @@
-"""Start, resume and leave the attempts at a task. Each attempt has a branch, a worktree and a checkpoint."""
+"""Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ALREADY_LANDED: Final = "This work has landed as part of another task."
 
 @dataclass(frozen=True)
 class Attempts:
-    """The git side of one handler's attempts. All methods block."""
+    """Manages the branches and worktrees of task attempts. All methods are blocking."""
 
     repository: Repository
     workspaces: Workspaces
@@ -41,16 +41,20 @@ class Attempts:
     shared_worktree: Callable[[], Worktree | None]  # the worktree that all tasks use, if there is one
 
     def is_finished(self, saved: Checkpoint, lease: Lease) -> bool:
-        """Return True if the previous lease ended after the final commit, and that commit is available."""
+        """Return True if an earlier lease already committed the task's work, so it only needs submitting.
+
+        In that case, this also removes the task's old worktrees and fetches the commit if necessary. Return
+        False if the commit cannot be found.
+        """
         if saved.finished is None or saved.failures != lease.failures:
             return False
         self._remove_worktrees(lease.task_id)
         return self.repository.obtain(saved.finished.commit)
 
     def resume(self, saved: Checkpoint, lease: Lease, news: list[str]) -> Worktree | None:
-        """Return the worktree in which the checkpoint's attempt continues, or None if a new one must begin.
+        """Return the worktree of the attempt recorded in `saved`, or None if it cannot be resumed.
 
-        Notes for the prompt are appended to `news`.
+        Notes for the agent's prompt are appended to `news`.
         """
         worktrees = self.repository.worktrees
         if (saved.failures, saved.children) != (lease.failures, len(lease.children)):
@@ -69,7 +73,8 @@ class Attempts:
     ) -> tuple[Checkpoint, Worktree, list[str]]:
         """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt.
 
-        `author` is the attempt of an earlier round whose conversation should continue.
+        If the work was returned to its agent for changes, `author` is the checkpoint of the attempt that
+        produced that work. The new attempt then continues the same conversation, if possible.
         """
         lease, repository = context.lease, self.repository
         named = Path(author.worktree.path).name if author else ""
@@ -130,10 +135,10 @@ class Attempts:
         return saved, worktree, situation
 
     def prepare(self, context: Context, saved: Checkpoint, worktree: Worktree, is_resumed: bool) -> list[str]:
-        """Prepare the workspace, and return notes for the prompt.
+        """Run the workspace's setup in `worktree`, and return notes for the agent's prompt.
 
-        If setup fails on the plain target, the task is blocked. If it fails with the task's earlier work,
-        that work may be the cause, so the agent is told.
+        If setup fails in an unchanged worktree, raise `Blocked`. If the worktree has changes from earlier
+        work, those may be the cause, so the failure is returned as a note for the agent to fix.
         """
         has_work = is_resumed or worktree.head() != saved.worktree.base or bool(worktree.staged_files())
         notes = []
@@ -163,7 +168,11 @@ class Attempts:
         return notes
 
     def leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:
-        """Save what is left in a worktree and leave it. Delete its branch if that has no commits."""
+        """Commit a worktree's remaining changes with `message`, then remove the worktree.
+
+        A worktree that all tasks share is detached from the branch instead. The task's branch is deleted if
+        it has no new commits.
+        """
         try:
             if self.shared_worktree() is None:
                 self.workspaces.remove(worktree, message)
@@ -176,7 +185,7 @@ class Attempts:
     def _interrupted_work(
         self, context: Context, previous: Checkpoint | None, last: TaskView, earlier: Mapping[str, str]
     ) -> Work | None:
-        """Return the work of the last attempt if that was interrupted rather than failed."""
+        """Return the last attempt's branch and commit if it was interrupted (not failed), or else None."""
         is_complete = previous is not None and previous.answer is not None
         if not (self.continues_work or is_complete) or not earlier:
             return None
@@ -192,13 +201,16 @@ class Attempts:
         return work if self.repository.clone.import_commit(work.commit) else None
 
     def _remove_worktrees(self, task_id: str) -> None:
-        """Save and remove the worktrees of a task's earlier attempts."""
+        """Remove the worktrees of a task's earlier attempts, after committing their unfinished work."""
         for worktree in self.repository.worktrees.of_task(task_id):
             self.workspaces.remove(worktree, f"Unfinished work on {task_id}")
 
 
 def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:
-    """Return the task that wrote the checkpoint. A requeued task inherits it under a new id."""
+    """Return the task that wrote the checkpoint `previous`.
+
+    This is usually the leased task. A requeued task inherits its checkpoint from the task that it replaces.
+    """
     task = writer = context.store.task(context.lease.task_id)
     with suppress(NotFound):  # deleted after its retention period
         while previous is not None and f"/{name_of(writer.task_id)}/" not in previous.worktree.branch:
@@ -210,7 +222,10 @@ def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> Task
 
 
 def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
-    """Return the work that was rejected, unless a later attempt has failed to fix it."""
+    """Return the commit that a git hook or the file size limit rejected, for the next attempt to fix.
+
+    Return None if nothing was rejected, or if an attempt to fix the commit has already failed.
+    """
     if previous is None or previous.rejected is None:
         return None
     is_current = previous.answer is not None or previous.failures == last.failures

@@ -1,4 +1,4 @@
-"""The checkpoint that one lease of a task leaves for the next: where the work is, and how far it has come."""
+"""The checkpoint of an agent's task: its worktree, conversation and progress, for the next lease."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ class Checkpoint(Struct):
     continues: str = ""  # the session of the task's previous round, until it has received the feedback
 
     def take_answers(self, lease: Lease) -> list[str]:
-        """Return people's new answers as sentences for the agent. `Approvals` decides what they allow."""
+        """Return the answers that arrived since the last prompt, as sentences for the agent's next prompt.
+
+        The answers are marked as delivered. This grants no permissions: `Approvals` does that.
+        """
         sentences = []
         for given in lease.inputs:
             if given.park <= self.parks:
@@ -60,12 +63,12 @@ class Checkpoint(Struct):
         return sentences
 
     def use(self, choice: Choice) -> None:
-        """Record the program, model and account that work on the attempt from now on."""
+        """Record which agent program, model and account this attempt now uses."""
         self.choice, self.program = choice.key, choice.name
         self.model, self.account = choice.model, choice.account
 
     def save(self, context: Context) -> None:
-        """Store the checkpoint durably."""
+        """Save this checkpoint in the store."""
         context.checkpoint(msgspec.to_builtins(self))
 
 

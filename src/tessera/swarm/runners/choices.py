@@ -1,4 +1,4 @@
-"""The programs and models that an `[[agents]]` block can use: its own first, then its fallbacks."""
+"""Choose the agent program and model for a task, from an `[[agents]]` block and its fallbacks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tessera.swarm.config import Agents
 
 
 class Choice(Struct, frozen=True):
-    """A program with the model, mode and account that it uses."""
+    """One way to run an agent: a program (such as Claude Code), model, permission mode and account."""
 
     runs: str  # the `program` or `command` setting
     name: str  # the name of the executable, which identifies the program in checkpoints
@@ -25,7 +25,10 @@ class Choice(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """An id for checkpoints. It is a hash, because a command line can contain secrets."""
+        """The id under which checkpoints record this choice.
+
+        It is a hash, because a command line can contain secrets.
+        """
         return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:12]
 
     def __str__(self) -> str:
@@ -35,10 +38,11 @@ class Choice(Struct, frozen=True):
 
 
 def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
-    """Return a block's choices in order of preference. `argv` replaces the block's command.
+    """Return the program and model that an `[[agents]]` block configures, then those of its fallbacks.
 
-    A fallback that runs the block's own program inherits the settings that it omits. A fallback that runs
-    another program uses that program's defaults.
+    `argv`, if given, replaces the block's command. A fallback with the same agent program inherits the
+    block's model, mode and account unless it sets its own. A fallback with another program uses that
+    program's defaults.
     """
     name = Path(argv[0]).name if argv else _name_of(block.runs)
     first = Choice(block.runs, name, block.account or name, block.model, block.mode)
@@ -57,10 +61,11 @@ def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
 
 
 def pick(choices: Sequence[Choice], retries: int, paused_accounts: Collection[str]) -> Choice | None:
-    """Return the choice for a task that has failed or was sent back `retries` times.
+    """Pick the agent program and model from `choices` for a task's next attempt.
 
-    Each retry moves one entry down the list, and the last entry repeats. If that entry's account is paused,
-    the later entries are tried, then the earlier ones. Return None if every account is paused.
+    `retries` counts how often the task has failed or was returned for changes. Each retry moves one entry
+    down the list, and the last entry repeats. Entries whose provider account is paused are skipped, wrapping
+    around to the start. Return None if every account is paused.
     """
     start = min(retries, len(choices) - 1)
     in_order = (*choices[start:], *choices[:start])

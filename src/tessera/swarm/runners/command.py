@@ -31,7 +31,7 @@ from tessera.worker.command_handler import CommandHandler
 
 
 class ShellCommandHandler(TaskHandler):
-    """Runs the spec's command once for each lease."""
+    """Runs the worker's configured command as the agent, once for each lease."""
 
     rules = task_prompt.FOR_COMMANDS
     continues_work = False
@@ -89,7 +89,7 @@ class ShellCommandHandler(TaskHandler):
         return cast("str", answer)
 
     def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:
-        """Return the command to run in a worktree, and the access to the files that it names."""
+        """Return the agent's command line, and the sandbox access needed for the files named in it."""
         if not self._settings.spec.argv:
             line, access = named_programs.locate_in_shell(self._block.runs, self._workspaces, worktree)
             return ("/bin/sh", "-c", line), access
@@ -107,14 +107,17 @@ class ShellCommandHandler(TaskHandler):
         env: Mapping[str, str],
         **streams: Stream,
     ) -> ChildProcess:
-        """Start the command. It can read the directory of its lease file, which a renewal replaces."""
+        """Start the agent's command in `worktree`, with read access to its lease file.
+
+        Each lease renewal replaces that file, so the sandbox must expose the file's whole directory.
+        """
         access += Access(read=(Path(env["TESSERA_LEASE_FILE"]).parent,))
         return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)
 
 
 @contextmanager
 def _recorded(process: ChildProcess, files: tuple[IO[bytes], IO[bytes]]) -> Iterator[None]:
-    """Record a command's stdout and stderr during the block, and then its exit code."""
+    """Context manager that adds a command's stdout, stderr and exit code to the transcript."""
     recorder = recording.current()
     with recorder.stream("output", file=files[0]), recorder.stream("output", file=files[1]):
         yield

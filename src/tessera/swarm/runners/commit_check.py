@@ -1,10 +1,10 @@
-"""Git hooks for the commits that an agent makes itself. They enforce path locks.
+"""Git hooks that enforce path locks on the commits that an agent makes itself.
 
-A task that locks paths (`path:src`) may change only files below them. A task that locks none may change any
-file that no other task has locked.
+A task that locks paths (`path:src`) may change only files under those paths. A task without path locks may
+change any file that no other task has locked.
 
-The hooks are activated through the agent's environment, so no git config file changes. Each one then runs the
-repository's hook of the same name.
+The hooks are activated by an environment variable, so no git config file is modified. Each hook also runs the
+repository's own hook of the same name.
 """
 
 from __future__ import annotations
@@ -64,11 +64,11 @@ if [ -f "$hook" ] && [ -x "$hook" ]; then exec "$hook" "$@"; fi
 def environment(
     worktree: Worktree, directory: Path, check: Sequence[str], env: Mapping[str, str]
 ) -> dict[str, str]:
-    """Write the hooks to `directory`, and return the variables that activate them.
+    """Write the path-lock git hooks to `directory`. Return the environment variables that enable them.
 
     The hooks apply only in `worktree`, so other repositories that the agent uses are unaffected. `check` is
-    the command that asks the worker about the files of a commit. `env` is the environment to which the caller
-    adds the result.
+    the command that the pre-commit hook runs to ask the worker whether the staged files are allowed. `env` is
+    the environment to which the caller adds the result.
     """
     directory.mkdir(exist_ok=True)
     config = directory / "config"
@@ -86,10 +86,11 @@ def environment(
 def refusal(
     store: Tessera, queue: str, task_id: str, files: Iterable[str], *, at_end: bool = False
 ) -> str | None:
-    """Return the reasons why a task may not commit these files, or None if it may.
+    """Return a message that lists the `files` that path locks forbid a task to commit, or None.
 
-    Only locks in the same queue count. With `at_end`, a task that locks no path keeps all of its changes,
-    because the other task may have taken its lock after they were made.
+    Only the locks of tasks in `queue` count. Pass `at_end` for the task's final commit. A task without path
+    locks of its own then always passes, because it may have changed a file before another task locked that
+    file.
     """
     held = [
         (task, worker.worker) for worker in store.workers() for task in worker.tasks if task.queue == queue

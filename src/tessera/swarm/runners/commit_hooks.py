@@ -1,9 +1,9 @@
 """Run the repository's `pre-commit` and `commit-msg` hooks on a task's complete change.
 
-The hooks run in the agent's prepared worktree, where their tools are installed, and before the work is pushed
-anywhere. They are taken from the user's checkout, so a branch cannot weaken them. If the checkout has none,
-those that setup installed inside the worktree apply, as with husky. Other hooks, which may push or deploy,
-never see unchecked work.
+The hooks run in the agent's prepared worktree, where their tools are installed, before the work is pushed
+anywhere. They are taken from the user's checkout, so a branch cannot weaken them. If the checkout has no
+hooks, Tessera runs any that the setup command installed in the worktree (as the husky hook manager does).
+Other hooks are not run, because they might push or deploy unchecked work.
 """
 
 from __future__ import annotations
@@ -33,11 +33,14 @@ RunCommand = Callable[..., CommandResult]  # `Launcher.run` with its time limit
 
 
 class Rejected(Failed):
-    """The work is complete but may not land as it is. The next attempt starts with it and fixes it."""
+    """The finished work was rejected, for example by a git hook. The next attempt must fix it."""
 
 
 class CommitHooks:
-    """The hooks for one finished attempt. Everything in the worktree must be committed."""
+    """Runs the repository's commit hooks on one attempt's finished work.
+
+    The caller must first commit all changes in the worktree.
+    """
 
     def __init__(
         self,
@@ -59,14 +62,15 @@ class CommitHooks:
             self._directory = _readable_copy(self._directory, worktree)
 
     def runs(self, hook: str) -> bool:
-        """Return True if hooks are enabled and the repository has this one."""
+        """Return True if hooks are enabled and the repository has a hook named `hook`."""
         path = self._directory / hook
         return self._repository.landing.hooks is not False and path.is_file() and os.access(path, os.X_OK)
 
     def run(self, message: str) -> str:
-        """Run the hooks and return the message, which they may have edited. Their fixes are left staged.
+        """Run the hooks on the task's change. Return the commit message, which they may have edited.
 
-        Raise `Rejected` if a hook rejects the change, and `Blocked` if a hook fails regardless of it.
+        Files that the hooks fix are left staged. Raise `Rejected` if a hook rejects the change. Raise
+        `Blocked` if a hook is broken and fails even without the change.
         """
         if not any(map(self.runs, _HOOKS)):
             return message
@@ -133,7 +137,7 @@ def _installed_hooks(repository: Repository, worktree: Worktree) -> Path | None:
 
 
 def _readable_copy(directory: Path, worktree: Worktree) -> Path:
-    """Copy the user's hooks to a place that a sandbox can read but not change, and return that."""
+    """Copy the user's hooks to a directory that is read-only in the sandbox. Return the copy's path."""
     top = directory.parent if directory.name == "_" else directory  # husky's hooks run `../NAME`
     copy = worktree.agent.provided / "hooks"
     remove_tree(copy)

@@ -20,9 +20,10 @@ _TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
 
 
 def compose(title: str, answer: str, earlier_summary: str, trailers: Iterable[tuple[str, str | None]]) -> str:
-    """Return the message for an agent's final answer. A trailer without a value is left out.
+    """Build a commit message from the task's `title`, the agent's final `answer` and `trailers`.
 
-    `earlier_summary` describes the work before it was sent back.
+    If the work was returned to the agent for changes, `earlier_summary` is its summary of the previous
+    version, and is included too. A trailer without a value is omitted.
     """
     subjects = _SUBJECT.findall(answer) or _SUBJECT.findall(earlier_summary)
     summaries = dict.fromkeys(
@@ -42,7 +43,7 @@ def summary_of(answer: str) -> str:
 
 
 def with_trailers(message: str, trailers: Iterable[tuple[str, str | None]]) -> str:
-    """Append trailers to a message, unless it has them already."""
+    """Append `trailers` to a commit message, skipping any that it already has."""
     message = message.rstrip()
     block = _TRAILER_BLOCK.search(message)
     new = [line for line in _lines(trailers) if not block or line not in block[0].splitlines()]

@@ -46,7 +46,7 @@ Progress = Callable[[str | None, float | None], None]
 
 
 class TurnFailed(Exception):
-    """The program exited or reported an error during a turn. The message is the program's explanation."""
+    """The agent program exited or reported an error during a turn. The message is its explanation."""
 
 
 class Turn(Struct):
@@ -58,7 +58,9 @@ class Turn(Struct):
 
 
 class Conversation:
-    """A session with an agent program. The client offers the program no file or terminal access.
+    """An Agent Client Protocol session with an agent program. Tessera is the protocol's client.
+
+    The optional file and terminal methods of the protocol are not offered to the agent.
 
     Attributes:
         session_id: The program's id for the session, once it is open.
@@ -75,7 +77,11 @@ class Conversation:
         progress: Progress,
         usage: TurnUsage,
     ) -> None:
-        """Take over a process. The turn is cancelled when `usage` exceeds the task's budget."""
+        """Create a session with the agent program that runs in `process`.
+
+        `decide` answers the agent's permission requests. A running turn is cancelled when `usage` exceeds the
+        task's budget.
+        """
         self._program = program
         self._process = process
         self._decide = decide
@@ -101,7 +107,7 @@ class Conversation:
         self.has_worked = False
 
     async def start(self) -> None:
-        """Connect to the program. Raise `CannotStart` if it does not implement the protocol."""
+        """Connect to the agent program. Raise `CannotStart` if the protocol handshake fails."""
         await self._process.connect(cast(acp.Client, self))
         self._connection = self._process.connection
         request = self._connection.initialize(
@@ -174,16 +180,16 @@ class Conversation:
 
     @property
     def model(self) -> str | None:
-        """The model in use, or None if neither the settings nor the program name one."""
+        """The model in use, or None if neither the settings nor the agent program specify it."""
         return None if self.run.model == self._program.name else self.run.model
 
     @property
     def message(self) -> str:
-        """The agent's latest message, as far as it has arrived."""
+        """The text of the agent's latest message, which may still be incomplete."""
         return "".join(self._chunks).strip()
 
     async def configure(self) -> None:
-        """Select the model and mode. Raise `CannotStart` if the program rejects either."""
+        """Select the model and permission mode. Raise `CannotStart` if the agent rejects either."""
         program, session_id = self._program, self.session_id
         if program.model and not program.model_is_in_command:
             await self._set_model(program.model)
@@ -192,7 +198,10 @@ class Conversation:
             await self._process.set_up(request, f"use the mode {program.mode!r}")
 
     async def _set_model(self, model: str) -> None:
-        """Let the program resolve the name, because it may accept aliases that it does not list."""
+        """Switch the session to `model`. Raise `CannotStart` if the agent program rejects it.
+
+        The name is not validated here, because the program may accept aliases that it does not list.
+        """
         option = self._model_option
         if option is None:
             raise CannotStart(
@@ -221,7 +230,9 @@ class Conversation:
                 f"A person has refused what you asked for: {refused.what}\n\nContinue the task without it."
             )
         if self._failure is not None:
-            raise TurnFailed(f"cannot decide on a permission request: {self._failure!r}") from self._failure
+            raise TurnFailed(
+                f"Tessera could not process the agent's permission request: {self._failure!r}"
+            ) from self._failure
         return turn
 
     async def _prompt(self, prompt: str) -> Turn:
@@ -275,12 +286,16 @@ class Conversation:
     # The methods that the ACP library calls
 
     def on_connect(self, connection: Any) -> None:
-        """Do nothing: `start` has the connection already."""
+        """Do nothing. The ACP library calls this, but `start` already stores the connection."""
 
     async def request_permission(
         self, session_id: str, tool_call: Any, options: Sequence[Any], **_: Any
     ) -> RequestPermissionResponse:
-        """Allow or refuse an action. If a person must decide, cancel the turn so that it can resume later."""
+        """Respond to the agent's request for permission to run a tool call.
+
+        If a person must decide and does not answer in time, the turn is cancelled so that it can resume
+        later.
+        """
         call = self._calls[tool_call.tool_call_id]
         call.merge(tool_call)
         request = call.request(self._directory)
@@ -304,7 +319,10 @@ class Conversation:
         return RequestPermissionResponse(outcome=DeniedOutcome(outcome="cancelled"))
 
     async def _decision(self, request: Request) -> str | None:
-        """Return the decision about a request, or None if the turn is cancelled first."""
+        """Wait for `decide` to return `ALLOW` or `REFUSE` for a permission request.
+
+        Return None if there is no answer yet, if `decide` fails, or if the turn is cancelled first.
+        """
         deciding = self._deciding = asyncio.ensure_future(self._decide(request))
         try:
             await asyncio.wait({deciding})
@@ -346,8 +364,8 @@ class Conversation:
             await self._cancel()
 
     async def ext_method(self, method: str, params: dict[str, Any]) -> dict[str, Any]:
-        """Reject a program-specific request."""
+        """Reject an ACP extension request, because Tessera supports none."""
         raise acp.RequestError.method_not_found(method)
 
     async def ext_notification(self, method: str, params: dict[str, Any]) -> None:
-        """Ignore a program-specific notification."""
+        """Ignore an ACP extension notification."""

@@ -1,6 +1,7 @@
-"""Merge into a new worktree the work that an attempt builds on.
+"""Merge the commits that a task builds on into its new worktree.
 
-That is the work of dependencies and subtasks, work that was sent back, and that of an interrupted attempt.
+These commits come from the task's dependencies, its subtasks, an interrupted attempt, or a branch that was
+returned to the agent for changes.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ MERGE_SUBJECT: Final = "Begin with"
 
 @dataclass
 class Merged:
-    """The result of merging earlier work."""
+    """The result of merging the commits that a task builds on into its worktree."""
 
     situation: list[str] = field(default_factory=list)  # paragraphs for the agent's prompt
     other_bases: list[str] = field(default_factory=list)
@@ -33,9 +34,10 @@ class Merged:
 
 
 def needed_by(context: Context, repository: Repository, base: str) -> list[Work]:
-    """Return the work of other tasks that this task builds on and that `base` lacks, and fetch it.
+    """Fetch and return the branches of other tasks that this task builds on.
 
-    Raise `Blocked` if some of it is not available on this machine.
+    Branches that are already merged into `base` are omitted. Raise `Blocked` if a branch's commit cannot be
+    fetched.
     """
     lease = context.lease
     tasks = (*resolution.results(context.store, lease), *lease.children)
@@ -60,7 +62,7 @@ def needed_by(context: Context, repository: Repository, base: str) -> list[Work]
 
 
 def _is_settled(store: Tessera, repository: Repository, task_id: str, base: str) -> bool:
-    """Return True if a task's pull request is merged into `base`, or if it will not be merged."""
+    """Return True if a task's pull request is merged into `base`, or has failed and never will be."""
     dependency = resolution.resolve(store, task_id) if repository.uses_pull_requests else None
     if dependency is None or dependency.state is resolution.State.FAILED:
         return dependency is not None
@@ -69,7 +71,7 @@ def _is_settled(store: Tessera, repository: Repository, task_id: str, base: str)
 
 
 def missing(repository: Repository, work: Work) -> str:
-    """Explain that a task's commit is in another clone, and what to do about it."""
+    """Return an error message for a task's commit that is missing from this clone, with the fix."""
     problem = f"{work.branch} ({work.commit[:12]}) is not in {repository.root}"
     if repository.remote is None:
         return f'{problem}. If it is in another clone, set push = "origin" under [landing] in every clone.'
@@ -79,10 +81,11 @@ def missing(repository: Repository, work: Work) -> str:
 def merge(
     repository: Repository, worktree: Worktree, base: str, works: Sequence[Work], rejected: Work | None
 ) -> Merged:
-    """Merge each of `works` until one conflicts.
+    """Merge the commit of each of `works` into `worktree`, stopping at the first conflict.
 
-    The changes of the `rejected` work are then applied without its history, so that whatever got it
-    rejected, such as a secret, does not land as part of an old commit.
+    `rejected` is a previous attempt that a git hook or a file check rejected. Its changes are applied last,
+    without its history. Otherwise the cause of the rejection, such as a secret, would remain in an old commit
+    and be merged.
     """
     git, merged = worktree.git, Merged()
     bases = {commit for work in (*works, rejected) if work for commit in work.bases}
@@ -128,7 +131,7 @@ def merge(
 
 
 def _mark_as_merged(repository: Repository, worktree: Worktree, commits: Sequence[str]) -> None:
-    """Merge commits without taking their changes, which the worktree already has."""
+    """Record `commits` as merged without changing any files. The worktree already has their changes."""
     for commit in commits:
         worktree.merge(commit, "--no-ff", "--strategy=ours")
         _commit_merge(repository, worktree, commit[:12] + provenance.LANDED_SUFFIX, has_squashed=True)

@@ -1,4 +1,4 @@
-"""Decide which program and model work on a task, and report every switch between them."""
+"""Choose the agent program and model for each task, and report switches to and from fallbacks."""
 
 from __future__ import annotations
 
@@ -16,10 +16,14 @@ from tessera.worker import Context
 
 
 class Chooser:
-    """Applies one worker's `fallback` list to its tasks."""
+    """Chooses each task's agent program and model: the worker's first choice, or a fallback."""
 
     def __init__(self, limits: AgentLimits, resumes: Sequence[Agents], say: Callable[[str], object]) -> None:
-        """`resumes` are other blocks, whose programs only continue their own conversations."""
+        """Create a chooser for the programs and models in `limits.choices`.
+
+        `resumes` are other `[[agents]]` blocks. Their agent programs are used only to resume conversations
+        that they started, never for new attempts.
+        """
         self._accounts = limits.accounts
         self._own = limits.choices
         self._known = [*self._own, *(choice for block in resumes for choice in choices_of(block))]
@@ -27,19 +31,20 @@ class Chooser:
         self._has_left_first_choice = False  # because its account was paused
 
     def choice_of(self, saved: Checkpoint) -> Choice | None:
-        """Return the choice that continues an attempt, or None if this worker lacks the attempt's program.
+        """Return the agent program and model with which to continue the attempt in `saved`.
 
-        If the settings have changed since the attempt began, the first choice with its program is used.
+        If the settings have changed since the attempt began, use the first entry with the same program.
+        Return None if this worker does not have that program.
         """
         same_program = [choice for choice in self._known if choice.name == saved.program]
         exact = [choice for choice in same_program if choice.key == saved.choice]
         return next(iter(exact or same_program), None)
 
     def choose(self, context: Context, resumed: Checkpoint | None, title: str) -> Choice | None:
-        """Return the choice for a lease, or None if all accounts are paused.
+        """Return the agent program and model for a claimed task, or None if all accounts are paused.
 
-        `resumed` is the attempt that the lease continues, if any. It keeps its choice unless the account is
-        paused, and is otherwise updated to the new one.
+        `resumed` is the checkpoint of the attempt to continue, if any. That attempt keeps its program and
+        model unless their account is paused. In that case a fallback is chosen and recorded in `resumed`.
         """
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
@@ -69,7 +74,11 @@ class Chooser:
         return chosen
 
     def seconds_until_available(self, account: str, pause_seconds: float) -> float:
-        """Return how long a task must wait now that its account is paused: 0 if a fallback is available."""
+        """Return how many seconds a task must wait after its agent's provider `account` was paused.
+
+        This is `pause_seconds`, or less if a fallback's account is available sooner (0 if it is available
+        now).
+        """
         paused = self._accounts.paused()
         if account not in paused:  # the pause was not recorded, so the next lease would not switch
             return pause_seconds
@@ -77,7 +86,10 @@ class Chooser:
         return min([pause_seconds, *others])
 
     def _retries(self, context: Context) -> int:
-        """Count how often the user's task has failed or was sent back by the merge queue."""
+        """Count a task's failures, plus the times that the merge queue returned its work for changes.
+
+        Each return creates a new task, so the failures of those earlier tasks are included.
+        """
         lease, store = context.lease, context.store
         retries = lease.failures
         if len(self._own) > 1 and (returned := split_brief(lease.brief)[1]) is not None:

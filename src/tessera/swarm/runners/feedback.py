@@ -1,6 +1,7 @@
-"""Give the feedback of reviewers and pull requests to the conversation in which the work was written.
+"""Send review comments to the same agent conversation that wrote the reviewed code.
 
-Programs find a conversation by its directory, so the new attempt's worktree gets the path of the old one.
+Agent programs look up a conversation by its working directory, so the new attempt's worktree reuses the path
+of the old worktree.
 """
 
 from __future__ import annotations
@@ -19,9 +20,11 @@ from tessera.worker import Context
 
 
 def author_of(context: Context, repository: Repository) -> Checkpoint | None:
-    """Return the finished attempt whose conversation a task should continue, if this machine has it.
+    """For a task that addresses review comments, return the checkpoint of the attempt under review.
 
-    Work that the merge queue rejects, and a retry after a failure, start a new conversation instead.
+    The task continues that attempt's conversation. Return None if a new conversation must start: the merge
+    queue (not a reviewer) returned the work, this task has already failed, or the conversation is not on this
+    machine.
     """
     store, lease = context.store, context.lease
     returned = split_brief(lease.brief)[1]
@@ -37,7 +40,7 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
 
 
 def session_usd(context: Context, session: str) -> float:
-    """Return what a session has cost so far, in this task and in those that it continues."""
+    """Return an agent session's total cost in USD, across this task and its earlier review rounds."""
     store = context.store
     members = landing_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
     return sum(used_by(store, member.task_id, session).usd for member in members)

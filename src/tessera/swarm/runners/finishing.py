@@ -1,4 +1,4 @@
-"""Turn the files that an agent leaves in its worktree into a commit that may land."""
+"""Turn the files that an agent leaves in its worktree into a commit that is ready to merge."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def commit_work(
     run: RunCommand,
     say: Callable[[str], object],
 ) -> str:
-    """Commit the agent's remaining changes, apply the repository's rules, and return the final message.
+    """Commit the agent's remaining changes, run the commit checks, and return the commit message.
 
     Raises:
         Failed: The worktree does not hold finished work.
@@ -64,13 +64,17 @@ def _require_finished(repository: Repository, worktree: Worktree, place: TaskBra
     worktree.repair_link()
     worktree.recover_head()
     if operation := worktree.unfinished_operation():
-        raise Failed(f"the agent stopped in the middle of a git {operation}: finish or abort it first")
+        raise Failed(
+            f"the agent stopped in the middle of a git {operation}, so its work cannot be committed."
+            f" The agent must finish or abort the {operation} before it ends its turn"
+        )
     if (branch := worktree.branch()) != place.branch:
         _return_to_branch(repository, worktree, place, branch)
     if not worktree.git.is_ancestor(place.base, "HEAD"):
         raise Failed(
-            f"the agent amended, rebased or reset away {place.base[:12]}, from which the task started:"
-            " add new commits instead, and undo old ones with `git revert`"
+            f"the task's starting commit {place.base[:12]} is no longer on its branch, because the agent"
+            " amended, rebased or reset it. The agent must only add commits, and undo changes with"
+            " `git revert`"
         )
     if why := submodules.why_files_cannot_land(worktree):
         raise Failed(why)
@@ -83,7 +87,10 @@ def _return_to_branch(
     git, ref = worktree.git, HEADS + place.branch
     own = git.resolve(ref) or place.base
     if not git.is_ancestor(own, "HEAD"):
-        raise Failed(f"the agent left its branch {place.branch}, and HEAD lacks commits of that branch")
+        raise Failed(
+            f"the agent left its branch {place.branch}, and some commits of that branch are missing from"
+            " HEAD. The agent must stay on the task's branch"
+        )
     users = repository.checkout.git.resolve(HEADS + other) if other else None
     is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]
     if users is not None and not is_earlier_attempt and not git.is_ancestor(users, own):
@@ -108,7 +115,7 @@ def _reject_copied_files(worktree: Worktree, base: str) -> None:
 
 
 def _reject_large_files(worktree: Worktree, base: str, limit_mb: float) -> None:
-    """Raise `Rejected` if any new commit has a file over the limit that was not already that large."""
+    """Raise `Rejected` if a new commit has a file over `limit_mb`, unless it was that large in `base`."""
     git, limit = worktree.git, limit_mb * MEGABYTE
     objects = git.run("rev-list", "--objects", f"{base}..HEAD", "--")
     lines = git.text("cat-file", "--batch-check=%(objecttype) %(objectsize) %(rest)", stdin=objects)
@@ -127,5 +134,5 @@ def _reject_large_files(worktree: Worktree, base: str, limit_mb: float) -> None:
 
 
 def _listed(names: Iterable[str]) -> str:
-    """Join the first few file names, which need not be valid UTF-8."""
+    """Return the first few file names, comma-separated, with any invalid UTF-8 replaced."""
     return os.fsencode(", ".join(sorted(names)[:FILES_SHOWN_MAX])).decode(errors="replace")

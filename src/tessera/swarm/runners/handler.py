@@ -1,4 +1,4 @@
-"""The steps that every task on a repository goes through, whichever kind of agent works on it."""
+"""The base handler for coding tasks: prepare a worktree, run an agent in it and commit the result."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class ProgramError(Exception):
 
 @dataclass(frozen=True)
 class Settings:
-    """A worker's spec, and the services that its handler uses."""
+    """A task handler's configuration and dependencies, such as the repository and the clock."""
 
     spec: WorkerSpec
     repository: Repository
@@ -133,14 +133,14 @@ class TaskHandler(ABC):
         """
 
     def _can_resume(self, saved: Checkpoint) -> bool:
-        """Return True if this handler can resume the checkpoint's conversation."""
+        """Return True if this handler can resume the agent conversation recorded in `saved`."""
         return False
 
     def _budget(self, saved: Checkpoint) -> TaskBudget:
         return TaskBudget(self._block.task_usd, self._block.task_tokens)
 
     def _shared_worktree(self) -> Worktree | None:
-        """Return the worktree that all tasks of this handler use, or None if each gets a new one."""
+        """Return the worktree that all of this handler's tasks share, or None if each gets its own."""
         return None
 
     # One lease
@@ -191,7 +191,7 @@ class TaskHandler(ABC):
                 )
 
     def _may_continue(self, saved: Checkpoint) -> bool:
-        """Return True if this handler can continue an attempt in that attempt's own worktree."""
+        """Return True if this handler can continue the attempt in `saved` in its existing worktree."""
         takes_over = saved.awaits_fallback and self._shared_worktree() is None
         return saved.answer is not None or takes_over or self._can_resume(saved)
 
@@ -202,7 +202,10 @@ class TaskHandler(ABC):
         used, approvals = await asyncio.to_thread(_account_of, context, is_shared)
         over_budget = self._budget(saved).question(approvals.spending, used)
         if over_budget is not None and approvals.decision(over_budget) == REFUSE:
-            raise Failed(f"a person has refused to spend {over_budget.what}")
+            raise Failed(
+                f"the task's budget is used up, and a person has refused to spend {over_budget.what}."
+                " To allow more, raise `task_usd` or `task_tokens` under [[agents]]"
+            )
         try:
             reply = over_budget or await self._work(context, saved, worktree, prompt, used, approvals)
         except Unfit as unfit:
@@ -239,20 +242,20 @@ class TaskHandler(ABC):
     # After the agent has run
 
     def _ask(self, context: Context, saved: Checkpoint, request: Request) -> Park:
-        """Park the task until a person decides on a request."""
+        """Park the task (make it wait for input) until a person allows or refuses `request`."""
         saved.asked = request
         saved.save(context)
         self._announce(context, request)
         return Park(request.question, input_schema=request.answer_schema)
 
     def _announce(self, context: Context, request: Request) -> None:
-        """Print a question, unless the task is being parked with the one that was just printed."""
+        """Print that a task needs an answer to `request`, unless the same question was just printed."""
         if self._announced.get(context.lease.task_id) != request.question:
             self._announced[context.lease.task_id] = request.question
             self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
 
     def _hint_at_sandbox(self) -> None:
-        """Name the sandbox as a possible cause of a failure, once for each worker."""
+        """Print a hint that the sandbox may have caused a failure. Each worker prints it only once."""
         if self._workspaces.sandbox is not None and not self._has_hinted:
             self._has_hinted = True
             self._settings.say(f"hint: {HINT}")
@@ -260,7 +263,11 @@ class TaskHandler(ABC):
     def _pause_or_fail(
         self, context: Context, saved: Checkpoint, error: str, limit: LimitSignal | None = None
     ) -> Release:
-        """Pause the account and release the task if `error` describes a usage limit, or raise `Failed`."""
+        """Handle an agent program's `error`, which may mean that a usage limit was reached.
+
+        For a usage limit, pause the LLM provider account and release the task. For any other error, raise
+        `Failed`.
+        """
         error, now_us = recording.current().redact(error), self._settings.runtime.now_us()
         until_us = paused_until(error, limit, now_us)
         if until_us is None:
@@ -294,14 +301,16 @@ class TaskHandler(ABC):
 
 
 def progress_line(text: str) -> str:
-    """Return the beginning of a text, without secrets, as a task's progress."""
+    """Shorten `text` and redact its secrets, for use as a task's progress message."""
     return recording.current().redact(text[:MARGIN_CHARS])[:PROGRESS_CHARS_MAX]
 
 
 def _account_of(context: Context, is_shared: bool) -> tuple[Used, Approvals]:
-    """Return what has been spent of a task's budget, and what people have approved.
+    """Return how much of a task's budget is spent, and the approvals that people have given it.
 
-    Subtasks share a budget only in a sandbox, so that a `swarm.toml` without one keeps its meaning.
+    If `is_shared` is True, the totals include the task's parent, subtasks and siblings. Budgets are shared
+    only when the sandbox is enabled, so configurations without a sandbox keep a separate budget for each
+    task.
     """
     store, task_id = context.store, context.lease.task_id
     relatives = budget_relatives(store, task_id) if is_shared else []

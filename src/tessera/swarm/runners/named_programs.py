@@ -22,9 +22,10 @@ _ASSIGNMENT: Final = re.compile(r"\w+=")
 
 
 def locate(argv: Sequence[str], workspaces: Workspaces, worktree: Worktree) -> tuple[list[str], Access]:
-    """Return a command that works in the worktree, and the access to its program and its script.
+    """Resolve the executable and script paths in `argv`, so that the command can run in `worktree`.
 
-    A relative path that the worktree lacks, such as that of an untracked script, refers to the checkout.
+    Return the new command and the sandbox access needed to read those files. A relative path that is missing
+    from the worktree, such as an untracked script, is resolved in the user's checkout.
     """
     argv, root, readable = list(argv), workspaces.repository.root, []
     for index in _programs_in(argv):
@@ -43,7 +44,11 @@ def locate(argv: Sequence[str], workspaces: Workspaces, worktree: Worktree) -> t
 
 
 def locate_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tuple[str, Access]:
-    """Apply `locate` to the words at the start of a shell command, up to the first other shell syntax."""
+    """Resolve the executable and script paths in a shell command `line`, for running it in `worktree`.
+
+    Return the new line and the sandbox access needed to read those files. Only the leading literal words are
+    examined, up to the first `$`, `|`, `;` or similar.
+    """
     start = _LITERAL_START.match(line)
     assert start is not None
     written = list(re.finditer(_LITERAL_WORD, start[0]))
@@ -56,7 +61,10 @@ def locate_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tu
 
 
 def _programs_in(argv: Sequence[str]) -> list[int]:
-    """Return the positions of the program, if it is a path, and of the script that an interpreter runs."""
+    """Return the indexes in `argv` of the executable's path and of the script, where present.
+
+    For example, the result is `[0]` for `./agent -v` and `[1]` for `python agent.py`.
+    """
     words = [
         index
         for index, word in enumerate(argv)

@@ -37,7 +37,7 @@ def node(say: Say) -> str:
         return str(install(package, NODE_VERSION, say, system) / package / "bin" / "node")
     conda = next(filter(None, map(shutil.which, ("micromamba", "mamba", "conda"))), None)
     if conda is None:
-        raise InvalidRequest(f"to run Claude Code and Codex, {_NEEDED}")
+        raise InvalidRequest(f"cannot run Claude Code or Codex: {_NEEDED}")
     argv = [conda, "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
     return str(
         _install_once([*argv, f"nodejs>={NODE_MAJOR_MIN}"], "nodejs", os.environ, say) / "bin" / "node"
@@ -53,9 +53,10 @@ def install(package: str, version: str, say: Say, node: str) -> Path:
 
 
 def _install_once(command: Sequence[str], name: str, env: Mapping[str, str], say: Say) -> Path:
-    """Run an installer with a new directory as its `--prefix`, unless that exists, and return the directory.
+    """Run the installer `command` with a new directory as its `--prefix`. Return that directory.
 
-    The directory appears atomically, so an interrupted installation is never used.
+    Nothing is run if the directory already exists. It appears atomically, so an interrupted installation is
+    never used.
     """
     data = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share")
     directory = data / "tessera" / "adapters" / name
@@ -66,7 +67,7 @@ def _install_once(command: Sequence[str], name: str, env: Mapping[str, str], say
         if directory.exists():
             return directory
         if shutil.which(command[0], path=env.get("PATH")) is None:
-            raise InvalidRequest(f"to install {command[-1]}, {_NEEDED}")
+            raise InvalidRequest(f"cannot install {command[-1]}: {_NEEDED}")
         say(f"installing {command[-1]} in {directory}, once")
         new = directory.with_name(".new")
         shutil.rmtree(new, ignore_errors=True)

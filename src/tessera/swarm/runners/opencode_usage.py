@@ -26,7 +26,10 @@ _NO_RETRIES: Final = {"npm_config_fetch_retries": "0"}
 
 
 def with_usage_plugin(program: Program, scratch: Path, environ: Mapping[str, str]) -> Program:
-    """Return opencode with the plugin, which is copied to `scratch`. Return other programs unchanged."""
+    """If `program` is opencode, return a copy that loads Tessera's usage-reporting plugin.
+
+    The plugin's file is copied to `scratch`. Other agent programs are returned unchanged.
+    """
     if program.name != OPENCODE.name:
         return program
     settings = program_settings.parse({**environ, **program.env}.get(INLINE_SETTINGS, ""))

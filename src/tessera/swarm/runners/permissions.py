@@ -1,7 +1,8 @@
 """Agents' permission requests, and the rules that allow a request without asking a person.
 
-Each part of a command is judged, and syntax that is not known to be harmless raises a question. The parser is
-tree-sitter-bash, because bashlex is unmaintained, GPL-licensed and fails on quoted here-documents.
+Every command in a shell command line is checked. If the line uses syntax that is not known to be harmless, a
+person is asked. The parser is tree-sitter-bash, because bashlex is unmaintained, GPL-licensed and fails on
+quoted here-documents.
 """
 
 from __future__ import annotations
@@ -56,7 +57,8 @@ class Request(Struct, frozen=True):
         is_our_tool: True for a call of one of Tessera's own tools.
         directory: Where a command starts, if that is not the worktree.
         details: The remaining input, such as a tool's arguments or a file's new text.
-        is_complete: False if the program has not fully described the action, so that no answer can be reused.
+        is_complete: False if the agent program did not fully describe the action. A person's answer then
+            applies only this once.
     """
 
     kind: str
@@ -69,12 +71,12 @@ class Request(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The kind and subject of the request. Unlike `question`, it leaves out the details."""
+        """A short identifier for the request, made of `kind` and `what`, such as `execute make test`."""
         return f"{self.kind} {self.what}"
 
     @property
     def question(self) -> str:
-        """The question that a person is asked. Two requests that differ never have the same question."""
+        """The question that asks a person to approve this request. Different requests get different text."""
         if self.kind == "spend":
             return f"May the agent spend {self.what}?"
         files = shlex.join(self.paths)
@@ -86,7 +88,7 @@ class Request(Struct, frozen=True):
 
     @property
     def answer_schema(self) -> dict[str, list[str]]:
-        """The answers that a person can give."""
+        """The JSON Schema of a person's answer: "allow", "refuse" and, for reusable requests, "always"."""
         is_reusable = self.is_complete and self.kind != "spend"
         return {"enum": [ALLOW, ALWAYS, REFUSE]} if is_reusable else ANSWER_SCHEMA
 
@@ -99,9 +101,10 @@ class Rules:
     """
 
     def __init__(self, allowed: Sequence[str] = (), *, read_only: bool = False) -> None:
-        """Parse the user's rules. Raise `ValueError` if one is invalid.
+        """Parse the user's `allow` rules, such as `execute git *`. Raise `ValueError` if one is invalid.
 
-        With `read_only`, a change in the worktree needs a rule too.
+        Editing files in the agent's worktree is normally allowed without a rule. If `read_only` is True, it
+        is not.
         """
         self._read_only = read_only
         self._rules = [_parse_rule(rule) for rule in allowed]
@@ -161,12 +164,18 @@ def _parse_rule(rule: str) -> tuple[str, str]:
 
 
 def _covers(pattern: str, text: str, separator: str = "/") -> bool:
-    """Match a pattern whose last wildcard is optional: `make *` covers `make`, and `/tmp/*` covers `/tmp`."""
+    """Return True if `text` matches the glob `pattern`, or the pattern without its trailing wildcard.
+
+    For example, `make *` also matches `make`, and `/tmp/*` also matches `/tmp`.
+    """
     return fnmatchcase(text, pattern) or fnmatchcase(text, pattern.removesuffix(f"{separator}*"))
 
 
 def _matches_url(url: str, pattern: str) -> bool:
-    """Match the host separately, so that a wildcard in it cannot reach into the path."""
+    """Return True if `url` matches the glob `pattern`.
+
+    The host and the path are matched separately, so a wildcard in the host cannot match part of the path.
+    """
     given, wanted = _URL.fullmatch(url), _URL.fullmatch(pattern if "://" in pattern else f"https://{pattern}")
     if given is None or wanted is None or not fnmatchcase(given[1], wanted[1]):
         return False
@@ -174,7 +183,11 @@ def _matches_url(url: str, pattern: str) -> bool:
 
 
 def _escaped(text: str) -> str:
-    """Quote a text that has control characters or line breaks, which stay visible if its lines are joined."""
+    """Return `text` in shell `$'...'` quoting if it has line breaks or control characters.
+
+    Each line break is also written as an escape sequence, so it remains visible when a question is shown on
+    one line.
+    """
     if text.isprintable() and not text.startswith("$'"):
         return text
     lines = (visible(line.replace("\\", "\\\\")) for line in text.split("\n"))

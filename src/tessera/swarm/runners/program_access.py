@@ -1,4 +1,4 @@
-"""Give an agent program what it needs in a sandbox: its files, its credentials and its model's hosts."""
+"""Give a sandboxed agent program access to its files, its credentials and its LLM provider's hosts."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tessera.swarm.workspace.workspaces import Workspaces
 
 @dataclass(frozen=True)
 class Granted:
-    """What a program's launcher and process must be given."""
+    """The sandbox access and the environment variables with which to start an agent program."""
 
     access: Access
     env: Mapping[str, str]
@@ -42,9 +42,11 @@ def program_access(
     executables: Sequence[str] = (),
     conversation: str | None = None,
 ) -> Iterator[Granted]:
-    """Prepare a program's private state, and keep its login valid. The program must run inside the block.
+    """Context manager that sets up an agent program's settings, login and access in a sandbox.
 
-    Nothing is granted without a sandbox. An unknown program gets only what `[sandbox]` lists.
+    Run the agent program inside the `with` block, during which its OAuth tokens are kept in sync with the
+    user's. Without a sandbox there is nothing to set up. A program that Tessera does not know gets only the
+    access that `[sandbox]` lists.
 
     Args:
         workspaces: The workspaces that will launch the program.
@@ -81,7 +83,10 @@ def program_access(
 
 
 def user_environment(workspaces: Workspaces) -> dict[str, str]:
-    """Return this process's environment with the variables of `[workspace]`, which can configure programs."""
+    """Return this process's environment, plus the `env` variables under `[workspace]` in `swarm.toml`.
+
+    Forge access tokens are removed.
+    """
     environ = workspaces.repository.without_tokens(os.environ)
     for name, value in workspaces.settings.env.items():
         environ[name] = environment.expand(value, environ)
@@ -89,7 +94,7 @@ def user_environment(workspaces: Workspaces) -> dict[str, str]:
 
 
 def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str | None) -> Access:
-    """Return the variables and hosts of the providers that the user's settings select."""
+    """Return the environment variables and hosts that an agent program needs for its LLM providers."""
     settings = program_settings.read(program, environ)
     seen = program_settings.variables(program, settings, environ)
     providers = list(program.providers(settings, seen, model))
@@ -102,9 +107,11 @@ def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str 
 
 
 def _redirect(program: AgentProgram, root: Path, home: Path, environ: Mapping[str, str]) -> dict[str, str]:
-    """Link the private directories into the home, and return the variables that lead to them.
+    """Point a sandboxed agent program at its private directories in `root`.
 
-    An XDG variable is set only if the link is impossible, because it would also move other tools' files.
+    Each directory is linked into `home`, the sandbox's home directory. Return the environment variables to
+    set, such as `CODEX_HOME`. XDG variables affect other tools too, so they are set only if the link fails or
+    the user has already set them.
     """
     env = {}
     for part in program.directories:

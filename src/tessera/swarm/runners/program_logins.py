@@ -1,8 +1,9 @@
-"""Keep a sandboxed program's copy of an OAuth login in step with the user's own file.
+"""Keep the OAuth tokens of a sandboxed agent program in sync with the user's own login file.
 
-A refresh token works only once, so a refresh in one copy would log out the user and all other agents. The
-file itself cannot be shared: programs replace it by renaming, and it also holds settings that could run
-code outside the sandbox. Only new values for its existing tokens are copied back.
+A refresh token works only once. If one agent refreshed its private copy of the login, the user and all other
+agents would be logged out. Agents cannot simply share the user's file: agent programs replace it by renaming,
+and it also holds settings that could run code outside the sandbox. So each agent gets a copy, and only
+refreshed token values are written back to the user's file.
 """
 
 from __future__ import annotations
@@ -30,7 +31,13 @@ _TOKEN: Final = re.compile(r"[\w.~+/=:;,-]+", re.ASCII)
 
 @dataclass
 class Login:
-    """The user's login `file`, and its copy at `relative` in the directory `root` that a sandbox writes."""
+    """A user's OAuth login file, and the copy of it that a sandboxed agent program uses.
+
+    Attributes:
+        file: The user's login file.
+        root: The agent program's private directory, which is writable in the sandbox.
+        relative: The path of the copy, relative to `root`.
+    """
 
     file: Path
     root: Path
@@ -38,7 +45,10 @@ class Login:
     _agreed: Settings | None = None  # the content of both after the last exchange
 
     def exchange(self) -> None:
-        """Copy new tokens in either direction. If both sides have refreshed, the user's tokens win."""
+        """Sync refreshed tokens between the user's login file and the sandbox's copy.
+
+        If both files have new tokens, the user's tokens win.
+        """
         copy = untrusted_files.read(self.root, self.relative, BYTES_MAX)
         refreshed = _parse(copy)
         if copy is not None and self._agreed is not None and refreshed == self._agreed == self._users():
@@ -64,7 +74,11 @@ class Login:
 
 @contextmanager
 def shared(logins: Sequence[Login]) -> Iterator[None]:
-    """Create the copies, exchange tokens during the block and once after it, and then delete the copies."""
+    """Context manager that gives a sandbox copies of the user's login files, and keeps them in sync.
+
+    A background thread syncs refreshed tokens in both directions. On exit, the tokens are synced once more
+    and the copies are deleted.
+    """
     logins = [login for login in logins if login.file.is_file()]
     ended = threading.Event()
 
@@ -92,7 +106,11 @@ def shared(logins: Sequence[Login]) -> Iterator[None]:
 
 
 def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -> Settings:
-    """Return `current` with the tokens that have changed only in `refreshed`, in all nested tables."""
+    """Return the user's login `current`, updated with the tokens from the sandbox's copy `refreshed`.
+
+    `agreed` is the login as of the last sync. Tokens are updated only if the user's own have not changed
+    since then. Nested dicts are merged in the same way.
+    """
     result = {
         key: _with_new_tokens(value, table(agreed, key), table(refreshed, key))
         if isinstance(value, dict)
@@ -106,12 +124,15 @@ def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -
 
 
 def _is_token(value: object) -> bool:
-    """Return True for a token or a time. Programs blank these when their own refresh has failed."""
+    """Return True if `value` looks like an OAuth token or an expiry time.
+
+    Empty values do not count, because agent programs clear these fields when a refresh fails.
+    """
     return isinstance(value, str | int | float) and bool(value and _TOKEN.fullmatch(str(value)))
 
 
 def _parse(content: bytes | None) -> Settings | None:
-    """Return a file's table, or None if it is invalid, as it is while a program rewrites it in place."""
+    """Parse a JSON login file. Return None if it is invalid, for example because it is half written."""
     try:
         return table(json.loads(content or b"", parse_constant=lambda _: None)) or None
     except (ValueError, RecursionError):

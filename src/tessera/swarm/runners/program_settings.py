@@ -1,4 +1,4 @@
-"""Read the user's settings for an agent program, and derive the ones that make opencode ask."""
+"""Read the user's settings for an agent program, and configure opencode to ask for permission."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _OPENCODE_EDITS: Final = ("write", "patch")
 
 
 def read(program: AgentProgram, environ: Mapping[str, str]) -> Settings:
-    """Return the user's own settings. A project's are left out, because agents can change them."""
+    """Return the user's own settings for an agent program.
+
+    Project-level settings are ignored, because agents can change them.
+    """
     files = [program.config_directory(environ) / name for name in program.settings_files]
     layers = [read_file(file) for file in files]
     if program is OPENCODE:
@@ -31,7 +34,7 @@ def read(program: AgentProgram, environ: Mapping[str, str]) -> Settings:
 
 
 def variables(program: AgentProgram, settings: Settings, environ: Mapping[str, str]) -> dict[str, str]:
-    """Return the environment as the program sees it, with the variables that its settings define."""
+    """Return `environ` plus the variables that an agent program's settings and `.env` file define."""
     from_file = dict(_ASSIGNMENT.findall(_text(program.config_directory(environ) / ".env")))
     return {**from_file, **environ, **{name: str(value) for name, value in table(settings, "env").items()}}
 
@@ -39,11 +42,13 @@ def variables(program: AgentProgram, settings: Settings, environ: Mapping[str, s
 def asking_opencode(
     environ: Mapping[str, str], project: Path, tool_server: str, mode: str | None
 ) -> dict[str, str]:
-    """Return the variables that make opencode ask wherever the user has no rule. By default it never asks.
+    """Return environment variables that make opencode ask for permission before it uses a tool.
 
-    The last matching rule wins, and new rules are appended, so they would override the user's `deny` rules.
-    A key that is also in the `tools` table moves to the front instead. `NAME *` matches the same tool as
-    `NAME`, and does not replace the user's entry.
+    By default opencode never asks. The user's own permission rules still take precedence.
+
+    In opencode the last matching rule wins, so appended rules would override the user's `deny` rules. To
+    avoid that, each new rule is also listed under `tools`, which makes opencode put it first. Its key is
+    `NAME *`, which matches the same tool as `NAME` without replacing the user's entry.
     """
     rules = {f"{tool} *": "ask" for tool in _OPENCODE_ASKS_FOR if (tool, mode) != ("edit", "plan")}
     rules[f"{tool_server}_* *"] = "allow"
@@ -57,12 +62,12 @@ def asking_opencode(
 
 
 def read_file(file: Path) -> Settings:
-    """Return the table in a JSON or TOML file, or an empty one if the file is missing or invalid."""
+    """Parse a JSON or TOML settings file. Return `{}` if the file is missing or invalid."""
     return parse(_text(file), is_toml=file.suffix == ".toml")
 
 
 def parse(text: str, *, is_toml: bool = False) -> Settings:
-    """Return the table in a text, or an empty one if the text is invalid. JSON may have comments."""
+    """Parse settings in JSON (comments allowed) or TOML. Return `{}` if `text` is invalid."""
     try:
         if is_toml:
             return tomllib.loads(text)
@@ -72,7 +77,7 @@ def parse(text: str, *, is_toml: bool = False) -> Settings:
 
 
 def merged(*layers: Settings) -> Settings:
-    """Merge tables recursively. Later values override earlier ones."""
+    """Merge dicts recursively. Later values override earlier ones."""
     result: Settings = {}
     for layer in layers:
         for key, value in layer.items():

@@ -1,7 +1,8 @@
 """The private directories in which sandboxed agent programs keep their settings and conversations.
 
-There is one for each worktree and program. It outlives the worktree, so that `tessera open` finds the
-conversation. An agent can write anything there, so the program must never use it outside a sandbox.
+There is one directory for each worktree and agent program. The directory outlives the worktree, so that
+`tessera open` can find the conversation. An agent can write anything there, so the directory must never be
+used outside a sandbox.
 """
 
 from __future__ import annotations
@@ -29,14 +30,18 @@ _ABOUT_OTHER_PROJECTS: Final = ("projects", "githubRepoPaths")
 
 
 def directory(repository: Repository, worktree_name: str, program: str) -> Path:
-    """Return the directory of a program in a worktree. It exists if the program has run in a sandbox."""
+    """Return the private directory that holds an agent program's state for one worktree.
+
+    The directory exists only if the program has run in a sandbox.
+    """
     return repository.clone.state / _CONVERSATIONS / name_of(worktree_name) / name_of(program)
 
 
 def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path) -> list[Path]:
-    """Put the user's current settings into `root`, and return the user's files that must be readable.
+    """Copy and link the user's settings for an agent program into its private directory `root`.
 
-    If an agent has put something in their way, the directory is recreated, and the conversation is lost.
+    Return the linked files, which the sandbox must be able to read. If writing fails, for example because an
+    agent replaced a directory with a file, `root` is recreated and the conversations in it are lost.
     """
     try:
         return _seed(root, program, environ, worktree)
@@ -46,7 +51,7 @@ def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree
 
 
 def remove_expired(repository: Repository, now_us: int) -> None:
-    """Delete the directories whose worktree is gone and whose retention period has ended."""
+    """Delete agent programs' private directories that have no worktree and were unused for 30 days."""
     in_use = {name_of(worktree.name) for worktree in repository.worktrees.all()}
     for path in repository.clone.state.glob(f"{_CONVERSATIONS}/*"):
         with suppress(OSError):  # another worker has deleted it
@@ -83,7 +88,10 @@ def _seed_directory(root: Path, part: Directory, environ: Mapping[str, str]) -> 
 
 
 def _seed_claude(root: Path, environ: Mapping[str, str], worktree: Path) -> None:
-    """Copy Claude Code's account and MCP servers, answer its start-up dialogs, and turn its sandbox off."""
+    """Set up Claude Code's private directory in `root` with the user's account and MCP servers.
+
+    Its start-up dialogs are marked as accepted, and its own sandbox is turned off.
+    """
     config, private = CLAUDE.config_directory(environ), Path(CLAUDE.config.default)
     state = {}
     with suppress(OSError, ValueError):

@@ -27,7 +27,7 @@ TESSERA: Final = (sys.executable, "-P", "-m", "tessera.cli.main")
 
 
 class Program(Struct, frozen=True):
-    """An installed program, with the command that makes it serve the Agent Client Protocol (ACP)."""
+    """An installed agent program, with the command that starts it as an Agent Client Protocol server."""
 
     name: str
     command: tuple[str, ...]
@@ -41,9 +41,10 @@ class Program(Struct, frozen=True):
 
 
 def program(given: str, say: Callable[[str], object]) -> Program:
-    """Resolve the name of a known agent program, or the command line of any other ACP program.
+    """Return the `Program` for a name such as "claude", or for another agent's command line.
 
-    Install the program's adapter if it is missing. Raise `InvalidRequest` if the program is not installed.
+    If the agent program needs an Agent Client Protocol adapter, install that adapter if it is missing. Raise
+    `InvalidRequest` if the program itself is not installed.
     """
     known = PROGRAMS.get(given)
     command = (given, *known.acp_arguments) if known else tuple(shlex.split(given))
@@ -59,9 +60,10 @@ def program(given: str, say: Callable[[str], object]) -> Program:
 
 
 def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], object]) -> Program:
-    """Resolve a choice's program like `program`, and apply the choice's mode and model to it.
+    """Return the agent program that `choice` names, configured with its mode and model.
 
-    In a sandbox, the program's own sandbox is turned off. Without one, the program is made to ask.
+    If Tessera's sandbox is on, the agent program's built-in sandbox is turned off. Otherwise the program is
+    configured to ask for permission before it acts.
     """
     found, known = program(choice.runs, say), PROGRAMS.get(choice.runs)
     if workspaces.sandbox is not None and known is not None:
@@ -80,7 +82,10 @@ def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], obj
 
 
 def install_adapter(adapter: Adapter, say: Callable[[str], object]) -> tuple[str, ...]:
-    """Install an adapter, without its bundled copy of the agent program, and return its command."""
+    """Install the npm package that adds Agent Client Protocol support to an agent program.
+
+    Return the command that runs it. The package's bundled copy of the agent program is not installed.
+    """
     node = npm_packages.node(say)
     modules = npm_packages.install(adapter.package, adapter.version, say, node)
     return node, str(modules / ".bin" / adapter.command)

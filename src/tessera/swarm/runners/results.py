@@ -1,4 +1,4 @@
-"""Record an agent's finished work: commit it, make it available to other machines, and build the output."""
+"""Commit an agent's finished work, push it for other machines, and build the task's output."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _IGNORED: Final = "tessera-ignored-at-start"  # in a worktree's git directory
 
 
 def record_ignored_files(worktree: Worktree) -> None:
-    """Record the ignored files that preparing a worktree has created, so they are not taken for work."""
+    """Record which git-ignored files exist after setup, to tell them apart from the agent's files."""
     (worktree.git_dir / _IGNORED).write_bytes(os.fsencode("\0".join(worktree.ignored_files())))
 
 
@@ -42,9 +42,10 @@ def finish(
     run: RunCommand,
     say: Callable[[str], object],
 ) -> None:
-    """Commit and publish the work for which an agent gave its final answer, and set `saved.finished`.
+    """Commit and publish an agent's changes after its final `answer`, and set `saved.finished`.
 
-    Raise `Failed` if the agent gave up or the work is rejected, and `Blocked` if this machine has a problem.
+    Raise `Failed` if the agent gave up or its changes are rejected. Raise `Blocked` for a problem on this
+    machine, such as a full disk.
     """
     lease, last_line = context.lease, task_prompt.last_line(answer)
     if last_line.startswith(task_prompt.FAILED):
@@ -89,7 +90,10 @@ def finish(
 
 
 def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
-    """Return the output for a finished checkpoint. With `lands`, first enqueue the branch's landing."""
+    """Return the task output for the commit recorded in `saved.finished`.
+
+    If `lands` is True, also enqueue a task that merges the branch.
+    """
     assert saved.finished is not None
     store, lease, place, finished = context.store, context.lease, saved.worktree, saved.finished
     title = title_of(context.handover.title, lease.brief) or lease.task_id
@@ -117,7 +121,10 @@ def _new_ignored_files(worktree: Worktree) -> list[str]:
 
 
 def _share(repository: Repository, commit: str, title: str, say: Callable[[str], object]) -> None:
-    """Push finished work for other machines. If that fails, this machine can still land it."""
+    """Push `commit` to the configured remote, if any, so that other machines can fetch it.
+
+    A failed push only prints a warning, because this machine can still merge the commit.
+    """
     if repository.remote is not None:
         try:
             repository.remote.push_work(commit)

@@ -1,6 +1,7 @@
 """Squash a task's commits before they leave the machine, if their history must not be published.
 
-Hooks check only a task's complete change. An intermediate commit may hold a secret that a later one deleted.
+The repository's `pre-commit` hook checks only a task's complete change, not each commit. An intermediate
+commit could therefore contain a secret that a later commit deleted.
 """
 
 from __future__ import annotations
@@ -18,10 +19,13 @@ from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS
 def drop_unchecked_history(
     repository: Repository, worktree: Worktree, saved: Checkpoint, has_hook: bool
 ) -> bool:
-    """Replace commits at HEAD with one that has a provisional message. Return True if any were replaced.
+    """Squash the task's commits that must not be published separately. Return True if any were.
 
-    With the squash strategy, these are all of the task's own commits. Otherwise, if there is a `pre-commit`
-    hook, they are Tessera's commits of unfinished work, which bypass it, and everything after them.
+    With the `squash` merge strategy, all of the task's own commits are squashed. With other strategies, this
+    happens only if the repository has a `pre-commit` hook (`has_hook`). Tessera's commits of unfinished work
+    skip that hook, so those commits and all later ones are squashed.
+
+    The new commit has a placeholder message.
     """
     squash_all = repository.landing.strategy == "squash"
     if not (squash_all or has_hook):

@@ -37,25 +37,31 @@ class Used(Struct, frozen=True):
 
 
 class TaskBudget(Struct, frozen=True):
-    """A task's spending limits. Each approval by a person grants the same amount once more."""
+    """A task's spending limits. Each time a person approves more, a limit grows by its original amount."""
 
     usd: float | None = None
     tokens: int | None = None
 
     def question(self, decided: Mapping[str, str], used: Used) -> Request | None:
-        """Return the request that a person must approve first, or None if the task is within budget."""
+        """Return a request to spend more if `used` has reached the budget, or else None.
+
+        `decided` holds people's answers to earlier spending requests. Each approval raises the budget.
+        """
         for limit, spent, unit in ((self.usd, used.usd, USD), (self.tokens, used.tokens, TOKENS)):
             if limit is not None and spent >= (allowed := _allowed(limit, unit, decided)):
                 return _request(allowed, unit)
         return None
 
     def usd_left(self, decided: Mapping[str, str], used: Used) -> float | None:
-        """Return the dollars that remain before the next approval, or None if there is no limit."""
+        """Return how many more dollars the task may spend, or None if it has no dollar limit."""
         return None if self.usd is None else _allowed(self.usd, USD, decided) - used.usd
 
 
 class ModelJob:
-    """The model job (LLM call) that holds one lease's usage. Store errors are ignored, so work continues."""
+    """Records the tokens and cost of one lease in the store, as a single LLM call record.
+
+    Errors from the store are ignored, so that they do not interrupt the agent.
+    """
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -64,7 +70,11 @@ class ModelJob:
         self._lock = threading.Lock()
 
     def note(self, run: AgentRun, status: str = "in_progress") -> None:
-        """Record a run's usage so far. Calls after the first also work once the lease has ended."""
+        """Record the tokens and cost of `run` so far.
+
+        The first call creates the record and needs a valid lease. Later calls update it, even after the lease
+        has ended.
+        """
         store, state = self._context.store, (status, dict(run.usage), run.cost_usd)
         with self._lock, suppress(TesseraError):
             if state != self._recorded:
@@ -74,7 +84,7 @@ class ModelJob:
 
 
 def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
-    """Return the usage of all attempts at a task, or only of one session."""
+    """Return the cost and tokens of all attempts at a task, or only those of the given `session`."""
     jobs = [job for job in store.jobs(task_id, limit=PAGE_MAX).jobs if job.job_id.startswith(session)]
     return Used(sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(json_text(job.usage)) for job in jobs))
 
@@ -88,7 +98,10 @@ def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
 
 
 def format_amount(number: float, unit: str) -> str:
-    """Format tokens, or dollars with any fractions of a cent. Stored keys contain the result."""
+    """Format an amount of tokens or dollars. Dollars keep any fractions of a cent.
+
+    Do not change the format: stored approvals are matched by text that contains it.
+    """
     if unit == TOKENS:
         return f"{number:.0f}"
     exact = f"{number:.6f}"

@@ -1,4 +1,4 @@
-"""The prompt that gives an agent its task: brief, instructions, notes, answers and worktree."""
+"""Build an agent's prompt from a task's input, instructions, notes, answers and worktree."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def resumed(news: Sequence[str]) -> str:
 
 
 def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
-    """Return the prompt that tells the author of a task's work what to change."""
+    """Return the prompt that gives review comments to the agent that wrote the code."""
     returned = split_brief(lease.brief)[1]
     assert returned is not None
     worktree = (
@@ -99,17 +99,17 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
 
 
 def unfinished_work(place: TaskBranch) -> str:
-    """Return the paragraph for a worktree that has the work of an interrupted attempt."""
+    """Return a sentence for the prompt that points the agent to its worktree's unfinished work."""
     return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
 
 
 def text_of(brief: dict[str, Any]) -> str:
-    """Return the user's brief as text, without the fields that record where the task came from."""
+    """Format `brief`, the task's input, as text. Omit the fields that record where it came from."""
     return _as_text({name: value for name, value in brief.items() if name not in (SOURCE, ORIGIN)})
 
 
 def quoted(introduction: str, output: str) -> str:
-    """Return a paragraph that introduces an error message or a command's output."""
+    """Return `introduction` followed by `output` as an indented block, for use in a prompt."""
     return f"{introduction}\n\n{textwrap.indent(output, '    ')}"
 
 
@@ -119,7 +119,7 @@ def bullets(items: Iterable[str]) -> str:
 
 
 def last_line(answer: str) -> str:
-    """Return the last line of an agent's answer, without the Markdown markup that models put before it."""
+    """Return the last line of an agent's answer, without leading Markdown such as `**` or `#`."""
     return answer.rstrip().rpartition("\n")[2].lstrip(" *`_#")
 
 
@@ -131,7 +131,10 @@ def _outcomes(heading: str, outcomes: Iterable[Outcome]) -> list[str]:
 
 
 def _as_text(document: Any) -> str:
-    """Return a string as it is, and other JSON indented. An object with one field stands for that field."""
+    """Format a JSON value for a prompt: a string unchanged, anything else as indented JSON.
+
+    An object with a single field is replaced by that field's value.
+    """
     if isinstance(document, dict) and len(document) == 1:
         (document,) = document.values()
     return document if isinstance(document, str) else json.dumps(document, ensure_ascii=False, indent=2)

@@ -1,6 +1,6 @@
 """Serve Tessera's tools to one agent on a Unix socket, so that the agent needs no key and no store.
 
-A process that can open the socket acts on the lease that it is bound to, and on nothing else.
+Each socket is tied to one lease. A process that connects to the socket can act only on that lease's task.
 
 Why: docs/decisions/swarm.md#an-agents-authority-is-its-own-task
 """
@@ -41,7 +41,7 @@ class ToolSocket:
     """
 
     def __init__(self, scratch: Path) -> None:
-        """Listen in a subdirectory of `scratch`, a private directory that no sandbox can write."""
+        """Listen on a socket under `scratch`, which must be private and not writable from any sandbox."""
         directory = scratch / "tools"
         directory.mkdir()
         self.path = directory / "socket"
@@ -67,7 +67,10 @@ class ToolSocket:
 
     @contextmanager
     def serving(self, context: Context) -> Iterator[None]:
-        """Bind the tools to a lease. At other times they are listed, but refuse every call."""
+        """Context manager that lets the agent's tools act on the lease in `context`.
+
+        Outside the `with` block, the tools are still listed, but every call is refused.
+        """
         self._requests.context = context
         try:
             yield
@@ -75,9 +78,10 @@ class ToolSocket:
             self._requests.context = None
 
     def environment(self, launcher: Launcher, store_env: Mapping[str, str]) -> dict[str, str]:
-        """Return the variables for an agent's `tessera` commands, and for git hooks that enforce path locks.
+        """Return the environment variables that an agent's `tessera` and `git` commands need.
 
-        Without a sandbox, commands get the store through `store_env`. In a sandbox, they get this socket.
+        Without a sandbox, `tessera` commands reach the store through `store_env`. In a sandbox, they use this
+        socket. The git variables enable hooks that refuse commits to paths that other tasks have locked.
         """
         if isinstance(launcher, SandboxLauncher):
             store_env = {"TESSERA_STORE": f"{TASK_SCHEME}{self.path}"}

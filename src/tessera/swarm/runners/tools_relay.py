@@ -1,7 +1,9 @@
-"""Connect an agent to its worker's socket. This program runs with the agent, and has no authority of its own.
+"""Connect an agent to its worker's socket. This script runs with the agent's permissions.
 
-`relay.py SOCKET` is an MCP server on stdin and stdout. `relay.py SOCKET paths` is the path check of the
-`pre-commit` hook, and reads NUL-terminated file names from stdin.
+`relay.py SOCKET` is an MCP server on stdin and stdout that forwards everything to the worker.
+
+`relay.py SOCKET paths` is run by the git `pre-commit` hook. It reads NUL-terminated file names from stdin,
+and fails if path locks forbid the task to change any of those files.
 
 It runs under `python -I -S`, so it may import only the standard library.
 """
@@ -19,7 +21,10 @@ CHUNK_BYTES = 65_536
 
 
 def connect(path: str) -> socket.socket:
-    """Connect from within the socket's directory, because the full path may be too long for an address."""
+    """Change to the directory of the Unix socket `path`, and connect to the socket.
+
+    Connecting by file name avoids the limit of about 100 bytes on the length of a socket's path.
+    """
     os.chdir(os.path.dirname(path))
     connection = socket.socket(socket.AF_UNIX)
     connection.connect(os.path.basename(path))
@@ -42,7 +47,10 @@ def relay(path: str) -> int:
 
 
 def check_paths(path: str) -> int:
-    """Ask the worker whether the files may be committed, and return the hook's exit code."""
+    """Ask the worker at the socket `path` whether the files named on stdin may be committed.
+
+    Return the exit code for the git `pre-commit` hook.
+    """
     import json
 
     files = [name.decode(errors="replace") for name in sys.stdin.buffer.read().split(b"\0") if name]

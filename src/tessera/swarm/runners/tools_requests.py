@@ -1,4 +1,4 @@
-"""Respond to the JSON-RPC requests on an agent's socket: MCP, store operations and the path check."""
+"""Handle an agent's JSON-RPC requests: MCP calls, store operations and checks of path locks."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class ToolRequests:
         return msgspec.json.encode({"jsonrpc": "2.0", "id": message.id, "result": result})
 
     async def _call_tool(self, name: str, arguments: dict[str, Any]) -> Result:
-        """Call a tool. The result always has text, because Gemini ignores structured content."""
+        """Call an MCP tool. The result always has text, because Gemini CLI ignores structured content."""
         result = await tool_server.call("short", name, arguments, self._execute, held=True)
         if result.text is None:
             return structs.replace(result, text=bytes(result.structured).decode())
@@ -81,7 +81,9 @@ class ToolRequests:
 
     def _run(self, operation: str, request: dict[str, Any]) -> Any:
         if (context := self.context) is None:
-            raise InvalidState("you have no task now", next="Wait until you are given a task.")
+            raise InvalidState(
+                "this tool needs a task, and you have no task now", next="Wait until you are given a task."
+            )
         try:
             return tools_scope.run(context, operation, request)
         except Unavailable as error:  # the message may have the store's address
@@ -101,12 +103,15 @@ class ToolRequests:
         try:
             return commit_check.refusal(context.store, lease.queue, lease.task_id, files)
         except TesseraError as error:
-            raise Fault(INTERNAL_ERROR, f"the store reported {error.code}") from error
+            raise Fault(INTERNAL_ERROR, f"reading the locks from the store failed ({error.code})") from error
 
 
 @cache
 def _tool_list() -> Raw:
-    """Return the compact tools, without the arguments that the agent cannot choose."""
+    """Return the MCP tool list for agents, as encoded JSON.
+
+    It uses the short tool descriptions, and omits the arguments that the worker fills in, such as `queue`.
+    """
     tools = held_tools.offered(msgspec.json.decode(tool_server.list_file("short").read_bytes()))
     for tool in tools:
         schema = tool["inputSchema"]

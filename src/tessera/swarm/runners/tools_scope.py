@@ -1,6 +1,7 @@
 """The operations that an agent may run through its worker, each limited to the agent's own task.
 
-The worker's store may have every permission, so this module is an allow list of operations and their fields.
+The worker's connection to the store may have every permission. This module therefore allows only a fixed list
+of operations and fields.
 """
 
 from __future__ import annotations
@@ -49,9 +50,10 @@ _OWN_TASK_ONLY: Final = (
 
 
 def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
-    """Run an agent's request under the context's lease, and return the response with encoded documents.
+    """Run a store operation for an agent, limited to the task that `context` has leased.
 
-    Raise `Forbidden` if the request exceeds the agent's authority, and `StaleLease` if the lease has ended.
+    JSON values in the response, such as the task's input, are left encoded. Raise `Forbidden` if agents may
+    not make this request, and `StaleLease` if the lease has ended.
     """
     if operation not in _OPERATIONS:
         raise Forbidden("this operation is not available to an agent", next=_OWN_TASK_ONLY)
@@ -70,10 +72,16 @@ def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
 
 
 def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the request's fields, completed from the lease."""
+    """Return an agent's request, with fields such as `task_id` filled in from `lease`.
+
+    Raise `Forbidden` if the request sets a field that agents may not set.
+    """
     held_tools.check(operation, request)
     if blockers.is_reserved(held_tools.question_in(operation, request)[0]):
-        raise Forbidden("this wording is reserved for the worker's questions", next="Reword the question.")
+        raise Forbidden(
+            "the question ends with wording that is reserved for Tessera's own problem reports",
+            next="Reword the end of the question.",
+        )
     filled, allowed = _OPERATIONS[operation]
     fields = {name: getattr(lease, name) for name in filled}
     for name, value in request.items():
@@ -82,7 +90,10 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
         elif name in ("task_id", "queue") and value not in (None, fields.get(name)):
             raise Forbidden(f"{name}: an agent acts only on its own task", next=f"Omit {name}.")
         elif name not in (*_IGNORED, *filled) and value:  # clients also send defaults
-            raise Forbidden("the request has a field that is not available to an agent", next=_OWN_TASK_ONLY)
+            raise Forbidden(
+                "the request sets an option that is not available to an agent: omit optional arguments",
+                next=_OWN_TASK_ONLY,
+            )
     if isinstance(children := fields.get("children"), list):
         for index, child in enumerate(children):
             _check_child(lease, child, f"children[{index}]")
@@ -90,17 +101,19 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
 
 
 def _check_child(lease: models.Lease, child: Any, place: str) -> None:
-    """Require a subtask to inherit everything that selects its worker, budget and locks.
+    """Raise `Forbidden` if an agent's subtask sets anything but its input, title and dependencies.
 
-    Its id is generated, because the ids of landings and budget questions are predictable.
+    A subtask inherits its parent's queue, kind, priority and locks. An agent may not choose the id either:
+    merge tasks and budget questions have predictable ids, which it could otherwise take for itself.
     """
     if not isinstance(child, dict):
         return  # the operation rejects it
     inherited = {name: getattr(lease, name) for name in ("queue", "kind", "effect_class", "priority")}
     if any(child[name] not in (None, inherited.get(name)) for name in child.keys() - _CHILD_FIELDS):
         raise Forbidden(
-            f"{place}: a subtask inherits its parent's queue, kind, priority and locks, and gets a new id",
-            next="Set only brief, title and after.",
+            f"{place}: an agent cannot set a subtask's id, queue, kind, priority or locks. The id is"
+            " generated, and the rest is inherited from the parent task",
+            next="Set only `brief`, `title` and `after`.",
         )
     for name in (RETURNED, SOURCE, ORIGIN):  # the lander acts on these outside the sandbox
         if isinstance(child.get("brief"), dict) and name in child["brief"]:
@@ -108,7 +121,7 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
 
 
 def _visible_part(lease: models.Lease, response: Any) -> Any:
-    """Remove what a response says about other tasks, apart from their titles and states."""
+    """Return `response` without the notes, progress, questions and errors of other tasks."""
     if isinstance(response, models.Question) and response.task_id != lease.task_id:
         raise NotFound("the question does not exist")
     if isinstance(response, models.Overview):

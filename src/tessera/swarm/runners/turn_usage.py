@@ -1,6 +1,6 @@
 """Count the tokens and the cost of an agent program's turn, and notice when it reaches a limit.
 
-What a program reports is not trusted to be well-formed. Reports that are not are ignored.
+Malformed usage reports from the agent program are ignored.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ _Amount = Annotated[float, Meta(ge=0, le=1e12)]
 
 
 class _ModelRequest(Struct):
-    """The usage of one model request, from opencode_usage.js."""
+    """The usage of one LLM request, as reported by Tessera's opencode plugin (`opencode_usage.js`)."""
 
     usd: _Amount
     tokens: Annotated[dict[Annotated[str, Meta(max_length=40)], _Amount], Meta(max_length=10)]
 
 
 class _OpencodeLimit(Struct, rename="camel"):
-    """The limit at which opencode_usage.js has stopped the turn."""
+    """A report from Tessera's opencode plugin that it stopped the agent at a usage limit."""
 
     message: str
     resets_at: _Amount
@@ -50,7 +50,7 @@ class _ClaudeLimit(Struct, rename="camel"):
 
 
 class TurnUsage:
-    """The usage of one turn, from the messages of the Agent Client Protocol (ACP).
+    """Counts the tokens and cost of an agent's turn, from its Agent Client Protocol messages.
 
     Attributes:
         run: The model, and the usage of the turn so far.
@@ -60,7 +60,11 @@ class TurnUsage:
     """
 
     def __init__(self, program: Program, over_budget: Callable[[AgentRun], Request | None]) -> None:
-        """`over_budget` gets the usage, and stops the turn by returning a request."""
+        """Start counting usage for `program`.
+
+        `over_budget` is called whenever the usage changes. If the task's budget is spent, it returns a
+        request for a person to approve more spending. Otherwise it returns None.
+        """
         self._over_budget = over_budget
         self._session_usd = 0.0  # the session's total cost, as last reported
         self._step_tokens = 0  # of the latest model request, until they are counted
@@ -76,7 +80,10 @@ class TurnUsage:
         self.run.session, self._session_usd = session_id, session_usd
 
     async def observe(self, update: Any) -> Request | None:
-        """Count a session update. Return the request that a person must approve if the budget is spent."""
+        """Add the usage reported in a session `update`.
+
+        If the task's budget is now spent, return a request for a person to approve more spending.
+        """
         before = self.run.usage, self.run.cost_usd
         if update.session_update == "usage_update":
             self._read_update(update)
@@ -88,7 +95,10 @@ class TurnUsage:
         return self._over_budget(self.run)
 
     async def end(self, usage: Any) -> None:
-        """Count the usage in the response to a prompt, which may be None. It must cover only this turn."""
+        """Record the final `usage` from the agent's response to a prompt. Do nothing if it is None.
+
+        `usage` must cover only that prompt, not the whole session.
+        """
         if usage is not None and not self._reports_requests:
             reported = usage.model_dump(exclude_none=True, exclude={"field_meta"})
             total = {name: count + self._ended.get(name, 0) for name, count in reported.items()}
@@ -97,7 +107,7 @@ class TurnUsage:
         self._ended = self.run.usage
 
     def limit_behind(self, error: BaseException | None) -> LimitSignal | None:
-        """Return the usage limit that ended the turn with `error`, if the program has signalled one."""
+        """Return the usage limit that caused `error`, or None if the agent program signalled no limit."""
         data = getattr(error, "data", None)
         if isinstance(data, dict) and any(data.get(name) in kinds for name, kinds in _LIMIT_ERRORS.items()):
             return self.limit or LimitSignal()
@@ -128,12 +138,18 @@ class TurnUsage:
             self.run.cost_usd = (self.run.cost_usd or 0) + request.usd
 
     def _count_step(self) -> None:
-        """Estimate a request's tokens from its context size. Exact usage arrives only when the turn ends."""
+        """Add an estimate of the latest LLM request's tokens, based on the size of its context.
+
+        The exact count arrives only when the turn ends.
+        """
         self.run.usage = {"total_tokens": self.run.usage.get("total_tokens", 0) + self._step_tokens}
         self._step_tokens = 0
 
     def _count_cost(self, session_usd: float | None) -> None:
-        """Add the growth of the session's total cost. A program that has lost the total restarts from 0."""
+        """Add the increase in the session's total cost, `session_usd`, to this turn's cost.
+
+        If the total has decreased, the agent program has reset its counter, so the whole new total is added.
+        """
         if session_usd is not None:
             more = round(session_usd - self._session_usd, 9)
             self.run.cost_usd = (self.run.cost_usd or 0) + (more if more >= 0 else session_usd)

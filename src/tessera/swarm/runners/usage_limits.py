@@ -48,24 +48,31 @@ _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep",
 
 
 class LimitSignal(NamedTuple):
-    """A program's structured report that it has reached a limit. It takes precedence over any text."""
+    """An agent program's structured report that it has reached a usage limit or rate limit.
+
+    Its reset time takes precedence over a time parsed from an error message.
+    """
 
     resets_at: float | None = None  # in seconds since the Unix epoch
     message: str = "usage limit reached"  # for a turn that has ended without an error message
 
 
 def is_limit(answer: str) -> bool:
-    """Return True if a final message is the program's limit error rather than the agent's own text."""
+    """Return True if an agent's final `answer` is really its program's usage limit error."""
     return len(answer) <= MESSAGE_CHARS_MAX and _PROGRAM_ERROR.match(answer) is not None
 
 
 def quotes_limit(output: str) -> bool:
-    """Return True if a command's output contains an agent program's limit error."""
+    """Return True if a command's output contains an agent program's usage limit error."""
     return _PROGRAM_ERROR.search(output) is not None
 
 
 def paused_until(error: str, signal: LimitSignal | None, now_us: int) -> int | None:
-    """Return when to use an account again after an error of any length, or None if it is not a limit."""
+    """Return when the usage limit behind `error` resets, in microseconds since the epoch.
+
+    The time comes from `signal` if possible, otherwise from any line of `error`. Return None if neither
+    indicates a usage limit.
+    """
     if signal and signal.resets_at and 0 < signal.resets_at - now_us / SECOND_US <= LONGEST.total_seconds():
         return round(signal.resets_at * SECOND_US)
     limits = (limited_until(part, now_us) for part in (error, *error.splitlines()))

@@ -27,7 +27,7 @@ CommitId = Annotated[str, Meta(pattern=r"^[0-9a-f]{4,64}$")]
 
 
 class Work(Struct, frozen=True, omit_defaults=True):
-    """A commit that a task produced, with what is needed to build on it and to land it."""
+    """A task's branch and commit, with the details needed to build on that commit or merge it."""
 
     branch: str
     commit: CommitId
@@ -38,12 +38,12 @@ class Work(Struct, frozen=True, omit_defaults=True):
 
     @property
     def bases(self) -> list[str]:
-        """All commits from which this work, or work merged into it, started."""
+        """The target branch commits from which this branch, and any branches merged into it, started."""
         return [commit for commit in (self.base, *self.other_bases) if commit]
 
 
 class Cause(StrEnum):
-    """Who has sent work back. Each has its own limit on the number of rounds."""
+    """Who returned a branch to its agent for changes. Each cause has its own limit on retries."""
 
     MERGE_QUEUE = "merge-queue"
     PERSON = "person"
@@ -52,7 +52,10 @@ class Cause(StrEnum):
 
 
 class Returned(Work, frozen=True, omit_defaults=True):
-    """Work that could not land. It is stored in the brief of the task that has to fix it."""
+    """A branch that was returned for changes instead of being merged, with the reason.
+
+    It is stored in the input of the task that must make the changes.
+    """
 
     why: str = ""
     times: int = 0  # how often the work has been sent back
@@ -78,7 +81,7 @@ def stored_output(store: Tessera, task_id: str) -> Any:
 
 
 def work_in(output: Any) -> Work | None:
-    """Return the work in a task's output, or None if the output names no commit."""
+    """Return the branch and commit recorded in a task's output, or None if it has no commit."""
     try:
         return msgspec.convert({"branch": ""} | output, Work) if isinstance(output, dict) else None
     except msgspec.ValidationError:
@@ -86,7 +89,10 @@ def work_in(output: Any) -> Work | None:
 
 
 def split_brief(brief: Any) -> tuple[Any, Returned | None]:
-    """Separate the user's original brief from the work that was sent back with it, if any."""
+    """Split `brief`, the task's input, into the user's original input and a `Returned` record.
+
+    The record describes a branch that was returned for changes. It is None for an ordinary task.
+    """
     try:
         returned = msgspec.convert(brief[RETURNED], Returned)
     except (KeyError, TypeError, msgspec.ValidationError):
@@ -95,12 +101,15 @@ def split_brief(brief: Any) -> tuple[Any, Returned | None]:
 
 
 def title_of(title: str, brief: Any) -> str:
-    """Return a task's title without the details that follow the first line of its text."""
+    """Return a task's title for display.
+
+    If the title was generated from a multi-line text in `brief` (the task's input), keep only the first line.
+    """
     return short_title(title, split_brief(brief)[0])
 
 
 def output_for(git: Git, work: Work, answer: str) -> dict[str, Any]:
-    """Return a task's output: the agent's answer, and the work with its commits, files and diff."""
+    """Build a task's output from the agent's `answer` and its branch's commits, files and diff."""
     assert work.base is not None
     span = f"{work.base}..{work.commit}"
     log = git.text("log", "--format=%h %<(200,trunc)%s", f"--max-count={COMMITS_MAX}", span, "--")

@@ -1,1 +1,1 @@
-"""Confine every process that runs an agent's code. docs/security.md lists the guarantees."""
+"""Run agents and their code in a sandbox. docs/security.md lists the guarantees."""

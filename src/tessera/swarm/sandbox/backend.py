@@ -1,4 +1,4 @@
-"""The interface of the mechanisms that enforce a policy."""
+"""The interface that sandbox backends, such as bubblewrap and Landlock, implement."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ ENTRY: Final = (*PYTHON, os.path.realpath(entry.__file__))  # followed by the co
 
 
 class Backend(ABC):
-    """One mechanism of the operating system, configured by a `[sandbox]` section."""
+    """An operating system mechanism for sandboxing commands, such as bubblewrap or Landlock."""
 
     name: ClassVar[str]
 
     def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
-        """`say` receives warnings for the user."""
+        """Create a backend for the `[sandbox]` settings. `say` prints warnings for the user."""
         self.settings = settings
         self.say = say
 
     @abstractmethod
     def problem(self) -> str | None:
-        """Return the reason why the settings cannot be enforced on this machine, with its cure, or None."""
+        """Return why this backend cannot be used on this machine and how to fix that, or None if it can."""
 
     @abstractmethod
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
@@ -38,24 +38,28 @@ class Backend(ABC):
 
     @abstractmethod
     def describe(self) -> list[str]:
-        """Return one short sentence for each thing that is enforced, or that users might wrongly expect."""
+        """Return short sentences for the user about what this sandbox does and does not enforce."""
 
     def isolates_sockets(self) -> bool:
-        """Return True if a confined process cannot connect to a Unix socket at a hidden path."""
+        """Return True if sandboxed processes cannot connect to Unix sockets outside their allowed paths."""
         return True
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return the path at which a confined process sees `policy.temporary`."""
+        """Return the path at which a sandboxed process sees its temporary directory, `policy.temporary`."""
         return policy.temporary
 
     def release(self, directory: Path) -> None:  # noqa: B027 - most backends hold nothing
-        """Free what is held for a worktree, whose processes have ended."""
+        """Free this backend's resources, such as a network proxy, for the worktree at `directory`.
+
+        Call this after the worktree's processes have ended.
+        """
 
 
 def deferred(env: Mapping[str, str]) -> dict[str, str]:
-    """Rename the variables that make a program load code, so that they take effect only after `ENTRY`.
+    """Return `env` with variables such as `LD_PRELOAD` renamed, so that they have no effect yet.
 
-    They may point into the worktree, and the programs that set up a sandbox run outside it.
+    These variables make programs load code, possibly from the agent's worktree. The programs that set up the
+    sandbox run outside it, so they must not load that code. `entry.py` restores the names inside the sandbox.
     """
     return {
         entry.DEFERRED + name if name.startswith(("LD_", "GCONV_PATH", "LOCPATH")) else name: value

@@ -1,4 +1,4 @@
-"""Enforce a policy with bubblewrap, which gives a command its own view of the files and processes."""
+"""The bubblewrap sandbox backend, which gives a command its own view of files and processes."""
 
 from __future__ import annotations
 
@@ -47,7 +47,11 @@ class Bubblewrap(Backend):
         return entry.scope_abstract_sockets(apply=False)
 
     def problem(self) -> str | None:
-        """Start an empty sandbox, because many systems forbid the namespaces that it needs."""
+        """Return why bubblewrap cannot be used on this machine, or None if it can.
+
+        This starts an empty sandbox as a test, because many systems forbid the namespaces that bubblewrap
+        needs.
+        """
         if sys.platform != "linux":
             return "it needs Linux"
         if self._program is None:
@@ -63,7 +67,7 @@ class Bubblewrap(Backend):
         return None if self.settings.network == "open" else self._networks.problem()
 
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
-        """Return a command that mounts only the policy's paths."""
+        """Return a command that runs `argv` in bubblewrap, with only the policy's paths mounted."""
         assert self._program is not None
         options = [*_ISOLATION, *self._mounts(policy), "--chdir", str(policy.directory)]
         bwrap = [self._program, *options, "--", *ENTRY]
@@ -74,11 +78,11 @@ class Bubblewrap(Backend):
         return Command([*_IGNORING_SIGNALS, *route.prefix, *bwrap, *argv], deferred({**env, **route.env}))
 
     def release(self, directory: Path) -> None:
-        """Stop the worktree's network."""
+        """Stop the network proxy of the worktree at `directory`, and close its network namespace."""
         self._networks.release(directory)
 
     def describe(self) -> list[str]:
-        """Return what the namespaces enforce."""
+        """Return short sentences for the user about what this sandbox enforces."""
         return [
             "Files: only the workspace and caches are writable, and only the system and toolchains readable.",
             "Temporary files: /tmp is private, and what a command writes there is discarded when it ends.",
@@ -87,7 +91,11 @@ class Bubblewrap(Backend):
         ]
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return `TEMPORARY`, unless it would hold mount points, which a command could turn into links."""
+        """Return the path at which a sandboxed process sees its temporary directory, usually `/var/tmp`.
+
+        If the policy exposes anything at or under `/var/tmp`, return `policy.temporary` instead. The
+        temporary directory is writable, so a command could replace mount points in it with symbolic links.
+        """
         is_taken = any(path.is_relative_to(TEMPORARY) for path in (*policy.paths, *policy.links))
         return policy.temporary if is_taken or policy.mode_of(TEMPORARY) is not Mode.HIDDEN else TEMPORARY
 

@@ -1,7 +1,8 @@
 """Decide whether a repository's commands run in a sandbox, and tell the user.
 
-A sandboxed agent may have written anything into its branch. Once a repository has used a sandbox, it
-therefore stays on until the user turns it off, even for a command that is given no `[sandbox]` section.
+A sandboxed agent may have written malicious code into its branch, which must not run unconfined later. So
+once a repository has used the sandbox, the sandbox stays on until the user explicitly turns it off. This
+applies even to a command that is run without a `[sandbox]` section.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ HINT: Final = (
 
 
 def remember(state: Path, settings: config.Sandbox) -> None:
-    """Record the settings that the user has chosen for the repository whose state directory is `state`."""
+    """Save the user's sandbox `settings` in a repository's state directory, for `last_used`."""
     if not settings.enabled:
         (state / SANDBOX_FILE).unlink(missing_ok=True)
     elif settings != last_used(state):
@@ -46,7 +47,7 @@ def remember(state: Path, settings: config.Sandbox) -> None:
 
 
 def last_used(state: Path) -> config.Sandbox | None:
-    """Return the settings that apply if none are given, or None if the sandbox is off."""
+    """Return the sandbox settings that a repository last used, or None if its sandbox is off."""
     try:
         return msgspec.json.decode((state / SANDBOX_FILE).read_bytes(), type=config.Sandbox)
     except FileNotFoundError:

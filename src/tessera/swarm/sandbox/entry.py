@@ -1,4 +1,7 @@
-"""The last step before a confined command: restore its signals and variables, and execute it.
+"""The first program to run inside a sandbox. It executes the actual command.
+
+Before that, it restores the signal handlers and environment variables that were disabled while the sandbox
+was being set up.
 
 This file runs as a script at every start, so it imports as little as possible.
 """
@@ -19,9 +22,10 @@ _SCOPE_ABSTRACT_UNIX_SOCKET = 1
 
 
 def scope_abstract_sockets(*, apply: bool) -> bool:
-    """Block connections to abstract Unix sockets outside this process and its descendants.
+    """Block connections to abstract Unix sockets that were created outside the sandbox.
 
-    Return False if the kernel cannot, which needs Landlock and Linux 6.12. Without `apply`, only check that.
+    Return True on success, or False if the kernel lacks support (Landlock on Linux 6.12 or later). If `apply`
+    is False, only test for that support.
     """
     import ctypes
 

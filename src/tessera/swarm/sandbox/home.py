@@ -1,4 +1,4 @@
-"""A worktree's private home directory, in which tools find their installations and may write anything."""
+"""Create a worktree's private, writable home directory, with links to the user's installed tools."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ _PROFILES: Final = (".profile", ".zprofile")
 
 
 def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
-    """Create the directory `private` with a link to each visible path of the `real` home directory.
+    """Create the sandbox's home directory `private`, with links into the user's `real` home directory.
+
+    `visible` lists the paths that the sandbox may read. Each of them that is inside `real` gets a link.
 
     An existing directory is never touched, because a confined process may have put links into it.
     """
@@ -42,7 +44,10 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
 
 
 def add_links(private: Path, real: Path, visible: Iterable[Path]) -> None:
-    """Link the paths that have become visible since `create`, unless something is in their place."""
+    """Add links to an existing sandbox home directory `private`, for paths in the `real` home.
+
+    `visible` lists the paths that the sandbox may read. A link is skipped if a file already has its name.
+    """
     for path in visible:
         if real in path.parents and path.exists():
             with (

@@ -1,7 +1,7 @@
 """Parse and match the entries of the `network` list in the `[sandbox]` section.
 
-An entry is `name`, `*.name` or an IP address, with an optional `:port`. Without one, it allows ports 80 and
-443. `*.name` matches subdomains at any depth, but not `name` itself.
+An entry is `name`, `*.name` or an IP address, with an optional `:port`. An entry without a port allows ports
+80 and 443. `*.name` matches subdomains at any depth, but not `name` itself.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _FORMS: Final = 'write "example.org", "*.example.org", "example.org:8443", "192.
 
 
 class Endpoint(NamedTuple):
-    """A destination of a connection, or an entry of the list."""
+    """A host and port: either a connection's destination or an entry in the network allow list."""
 
     host: str  # a lowercase name, or an IP address in canonical form; in an entry, also `*.name`
     port: int
@@ -37,7 +37,7 @@ class Endpoint(NamedTuple):
 
     @property
     def loopback_addresses(self) -> tuple[str, ...]:
-        """The loopback addresses that the host denotes without a DNS lookup. Empty for other hosts."""
+        """The loopback addresses for `host` if it is `localhost` or a loopback IP address, or else `()`."""
         if self.host == LOCALHOST:
             return ("127.0.0.1", "::1")
         address = ip_address(self.host)
@@ -46,7 +46,7 @@ class Endpoint(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class AllowList:
-    """The destinations that a list of entries allows."""
+    """The hosts and ports to which a sandbox may connect."""
 
     endpoints: frozenset[Endpoint]
     with_port: frozenset[Endpoint]  # those whose entry names the port
@@ -54,7 +54,7 @@ class AllowList:
 
     @classmethod
     def of(cls, entries: Iterable[str]) -> AllowList:
-        """Parse the entries. Raise `ValueError` if one is invalid."""
+        """Build an allow list from entries such as `*.example.org`. Raise `ValueError` if one is invalid."""
         parsed = [parse(entry) for entry in entries]
         with_port = frozenset(Endpoint(host, port) for host, port in parsed if port is not None)
         others = (host for host, port in parsed if port is None)
@@ -73,10 +73,11 @@ class AllowList:
         return any(Endpoint(pattern, target.port) in self.endpoints for pattern in patterns)
 
     def allows_internal(self, target: Endpoint, address: Address) -> bool:
-        """Return True if an allowed destination may lead to an address that is not on the public internet.
+        """Return True if `target` may be reached at `address`, which is a private or local IP address.
 
-        The address must be listed itself, or the name must be listed exactly and with its port. The latter
-        is not enough for a link-local address, where cloud providers serve credentials.
+        This is allowed if the list has that IP address. It is also allowed if the list has the exact host
+        name and port of `target`, unless the address is link-local, because cloud providers serve credentials
+        there.
         """
         if self.allows(Endpoint(str(address), target.port)):
             return True
@@ -84,7 +85,7 @@ class AllowList:
 
 
 def parse(entry: str) -> tuple[str, int | None]:
-    """Return an entry's host or pattern in canonical form, and its port. Raise `ValueError` if invalid."""
+    """Parse an allow list entry into a canonical host and a port. Raise `ValueError` if it is invalid."""
     is_pattern = entry.startswith("*.")
     parts = _split(entry.removeprefix("*."))
     if parts is None or (is_pattern and ip_address(parts[0]) is not None):
@@ -93,7 +94,10 @@ def parse(entry: str) -> tuple[str, int | None]:
     if is_pattern:
         return f"*.{host}", port
     if (address := ip_address(host)) is not None and address.is_unspecified:
-        raise ValueError(f'{entry!r} in `network` is not a destination: write "localhost:PORT"')
+        raise ValueError(
+            f"{entry!r} in `network` is a wildcard address, which cannot be connected to."
+            ' For a server on this machine, write "localhost:PORT"'
+        )
     if port is None and Endpoint(host, 0).loopback_addresses:
         raise ValueError(f'{entry!r} in `network` needs a port, as in "{Endpoint(host, 5432)}"')
     return host, port
@@ -107,7 +111,7 @@ def endpoint(authority: str, default_port: int | None = None) -> Endpoint | None
 
 
 def entry_for_url(url: str) -> str | None:
-    """Return the entry that allows exactly the host and port of a URL, or None if it names no host."""
+    """Return the allow list entry (`host:port`) for a URL, or None if the URL has no valid host."""
     with suppress(ValueError):
         parts = urlsplit(url)
         if target := endpoint(parts.netloc.rpartition("@")[2], DEFAULT_PORTS.get(parts.scheme)):
@@ -117,7 +121,7 @@ def entry_for_url(url: str) -> str | None:
 
 
 def ip_address(host: str) -> Address | None:
-    """Return the IP address that a host spells, or None for a name. IPv4-mapped addresses become IPv4."""
+    """Parse `host` as an IP address, or return None for a name. IPv4-mapped addresses become IPv4."""
     try:
         address = ipaddress.ip_address(host)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Enforce a policy with Landlock, which needs no namespaces. See docs/security.md for its limits."""
+"""The Landlock sandbox backend, which needs no namespaces. docs/security.md lists its limits."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ _PROGRAM: Final = (
 
 
 class Landlock(Backend):
-    """Runs commands in a Landlock domain, below a process that ends all of their descendants."""
+    """Sandboxes commands with Landlock, a Linux security module.
+
+    Each command runs under a supervising process, which kills any processes that the command leaves behind.
+    """
 
     name = "landlock"
 
@@ -46,7 +49,11 @@ class Landlock(Backend):
         self._short_paths = ShortPaths()
 
     def problem(self) -> str | None:
-        """Refuse a network policy, and accept an old kernel only if the settings name this backend."""
+        """Return why Landlock cannot enforce the settings on this machine, or None if it can.
+
+        Landlock cannot restrict the network by host. A kernel that cannot isolate Unix sockets is accepted
+        only if the user has explicitly set `backend = "landlock"`.
+        """
         if self._abi < kernel.ABI_TRUNCATE:
             return "it needs Linux 6.2 or later, with Landlock enabled"
         if self.settings.network != "open":
@@ -64,7 +71,7 @@ class Landlock(Backend):
         return Command([*_PROGRAM, str(self._abi), *rules, "--", *argv], deferred(env))
 
     def describe(self) -> list[str]:
-        """Return what this kernel enforces, and what it cannot."""
+        """Return short sentences for the user about what Landlock can and cannot enforce on this kernel."""
         lines = [
             "Files: only the workspace and caches are writable, and only the system and toolchains readable.",
             "Not enforced: the modes and times of your other files can be changed, and /dev/shm is shared.",
@@ -88,16 +95,16 @@ class Landlock(Backend):
         return self._abi >= kernel.ABI_RESOLVE_UNIX
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short path that leads to `policy.temporary`."""
+        """Return a short alias for `policy.temporary`, because Unix socket paths are limited in length."""
         return self._short_paths.temporary_directory(policy)
 
     def release(self, directory: Path) -> None:
-        """Remove the short path of a worktree's temporary directory."""
+        """Remove the alias that `temporary_directory` created for the worktree at `directory`."""
         self._short_paths.release(directory)
 
 
 def _rules(policy: Policy) -> Iterator[tuple[str, Path | str]]:
-    """Yield the kind and the path of each rule."""
+    """Yield the Landlock rules for `policy`, each as a kind of access (such as "read") and a path."""
     policy = replace(policy, paths={Path("/dev"): Mode.HIDDEN, **policy.paths})  # even if / is readable
     for path, mode in policy.grants():
         yield main.WRITE if mode is Mode.WRITE else main.READ, path

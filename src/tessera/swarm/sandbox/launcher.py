@@ -51,7 +51,7 @@ class SandboxLauncher(Launcher):
         self._access = access
 
     def command(self, argv: Sequence[str], env: Mapping[str, str] = NO_VARIABLES) -> Command:
-        """Return a command that confines `argv`. Raise `OSError` if the program does not exist."""
+        """Return a command that runs `argv` in the sandbox. Raise `OSError` if `argv[0]` does not exist."""
         (program, *arguments), complete = super().command(argv, env)
         allowed = self._policy(complete, self._needed_by(program, complete))
         backend = self.sandbox.backend
@@ -61,13 +61,17 @@ class SandboxLauncher(Launcher):
         return Command(confined.argv, self.without_tokens(confined.env))  # a wrapper gets the worker's
 
     def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
-        """Start a process, and protect Tessera's git from it while it runs."""
+        """Start a sandboxed process.
+
+        The process can tamper with the worktree's files, so while it runs, Tessera's own git commands use a
+        private mirror of the worktree.
+        """
         process = super().start(argv, **options)
         self.worktree.mirror.use_during([strays.identity_of(process.pid)])
         return process
 
     def create_home(self) -> Path:
-        """Create the home directory before the first command does, and return it."""
+        """Create and return the sandbox's home directory, so that it can be filled before a command runs."""
         if not self.home.exists():
             self._policy(self.environment(), [])
         return self.home
@@ -77,9 +81,11 @@ class SandboxLauncher(Launcher):
         return variables.inherited(env, requested) | {"HOME": str(self.home)}
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Leave out the backend's own processes, which exit a moment after the command.
+        """Return the `identities` of processes that a command left running, except the sandbox's helpers.
 
-        They stay for as long as any confined process does, even one that has hidden from `strays`.
+        Helper processes normally exit just after the command, so this waits briefly for them. A helper stays
+        alive as long as any sandboxed process does, so Tessera's git keeps using its mirror until the helpers
+        are gone too.
         """
         everyone = list(identities)
         self.worktree.mirror.use_during(everyone)
@@ -90,7 +96,11 @@ class SandboxLauncher(Launcher):
         return servers
 
     def _needed_by(self, program: str, env: Mapping[str, str]) -> list[Path]:
-        """Return the paths of a program that the user named by a path outside the worktree."""
+        """Return the paths that must be readable in the sandbox in order to run `program`.
+
+        The list is empty if `program` is found through `PATH` or is in Tessera's state directory, which
+        contains the worktree. Raise `OSError` if it does not exist.
+        """
         if os.sep not in program:
             if shutil.which(program, path=self._search_path(env)) is None:
                 raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), program)
@@ -100,7 +110,7 @@ class SandboxLauncher(Launcher):
         return [] if path.is_relative_to(state_home()) else toolchains.of_program(path, Path.home())
 
     def _policy(self, env: Mapping[str, str], program: list[Path]) -> Policy:
-        """Create the private directories, and return the policy for a command with this environment."""
+        """Return the sandbox policy for a command, after creating its home and temporary directories."""
         settings, access, checkout = self.sandbox.settings, self._access, self._repository.checkout
         real_home, state, temporary = Path.home(), state_home(), self.worktree.private / "tmp"
         tools = toolchains.find(env, real_home, state)
@@ -133,7 +143,10 @@ class SandboxLauncher(Launcher):
 
 
 def _is_backend(identity: str) -> bool:
-    """Return True if a process has exited, or if its command line runs one of this package's scripts."""
+    """Return True if a process is one of the sandbox's helpers rather than an agent's process.
+
+    A process that has already exited also returns True, so that it is not counted as left running.
+    """
     with suppress(psutil.Error):
         words = psutil.Process(int(identity.partition(":")[0])).cmdline()
         scripts = os.path.dirname(os.path.realpath(__file__))

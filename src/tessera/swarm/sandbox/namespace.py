@@ -1,7 +1,8 @@
 """A network namespace that several sandboxed commands can join, and in which the worker can listen.
 
-No process keeps the namespace alive. A short-lived one passes its file descriptors to the worker, so the
-namespace ends when the worker has closed them, or has exited, and the last command in it has ended.
+A short-lived process creates the namespace and passes its file descriptors to the worker, so no helper
+process has to stay running. The namespace exists as long as the worker holds those descriptors or any command
+is running in it.
 
 bubblewrap creates the namespace, because some systems let no other program create a user namespace.
 """
@@ -31,10 +32,10 @@ _socket.socket(fileno=0).sendmsg([b"."], [(_socket.SOL_SOCKET, _socket.SCM_RIGHT
 
 
 class Namespace:
-    """A network with only a loopback interface. It is created by the first call of `sockets`."""
+    """A network namespace with only a loopback interface. The first call of `sockets` creates it."""
 
     def __init__(self, bwrap: str, nsenter: str) -> None:
-        """The arguments are the absolute paths of these programs."""
+        """`bwrap` and `nsenter` are the absolute paths of the executables with those names."""
         self._nsenter = nsenter
         self._create = [bwrap, "--unshare-user", "--unshare-net", "--dev-bind", "/", "/", "--"]
         self._descriptors: list[int] = []
@@ -54,13 +55,17 @@ class Namespace:
         return [socket.socket(fileno=number) for number in others]
 
     def close(self) -> None:
-        """Let the namespace end with its last process."""
+        """Close this process's handles to the namespace, which disappears when its last process exits."""
         while self._descriptors:
             os.close(self._descriptors.pop())
 
 
 def _receive_descriptors(prefix: Sequence[str], families: Sequence[int]) -> list[int]:
-    """Run `_SEND_DESCRIPTORS` behind a command prefix, and return the file descriptors that it sends."""
+    """Create sockets inside a namespace. Return the namespace's file descriptors and the sockets'.
+
+    `prefix` is the command that creates or joins the namespace. The result has the user namespace, the
+    network namespace, and then one socket for each of `families`.
+    """
     argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d}" for each in families)]
     ours, theirs = socket.socketpair()
     with ours, theirs:

@@ -1,8 +1,8 @@
-"""Give each worktree a network in which its commands reach only the hosts on a list.
+"""Restrict a worktree's sandboxed commands to the hosts on an allow list.
 
-All commands of a worktree share one network namespace. They reach each other on its loopback interface, and
-everything else only through the sockets on which the worker listens there: the HTTP proxy, and a TCP
-forwarder for each loopback port on the list.
+All commands of a worktree share one network namespace, so they can reach each other on its loopback
+interface. Their only way out is through sockets that the worker opens in that namespace: an HTTP proxy, and a
+TCP forwarder for each loopback port on the allow list.
 """
 
 from __future__ import annotations
@@ -44,19 +44,19 @@ _NO_PROXY_VARIABLES: Final = ("NO_PROXY", "no_proxy", "npm_config_noproxy")
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """What a command needs in order to use its worktree's network."""
+    """The proxy variables and command prefix that run a command in a restricted network namespace."""
 
     env: Mapping[str, str]  # overrides all other variables
     prefix: tuple[str, ...]  # put before the command
 
 
 class Networks:
-    """The networks of all worktrees of one process. All methods are thread-safe."""
+    """Manages a restricted network namespace and an HTTP proxy for each worktree. Thread-safe."""
 
     def __init__(
         self, bwrap: str, say: Callable[[str], object], resolver: Resolver = outbound.resolve
     ) -> None:
-        """`say` receives one message for each blocked host, from another thread."""
+        """Create the manager. `say` is called, from another thread, once for each blocked host."""
         self._bwrap = bwrap
         self._nsenter = os.path.abspath(shutil.which("nsenter") or "/usr/bin/nsenter")
         self._say = say
@@ -67,7 +67,10 @@ class Networks:
         self._reporting = threading.Lock()
 
     def problem(self) -> str | None:
-        """Create a namespace and join it. Return the reason why that fails, with its cure, or None."""
+        """Return why restricted networks do not work on this machine and how to fix that, or else None.
+
+        This creates and joins a network namespace as a test.
+        """
         if not os.path.exists(self._nsenter):
             return "a restricted `network` needs nsenter (for example: sudo apt-get install util-linux)"
         with closing(Namespace(self._bwrap, self._nsenter)) as namespace:
@@ -79,9 +82,10 @@ class Networks:
         return None
 
     def route(self, directory: Path, entries: Collection[str]) -> Route:
-        """Return the route for a command that may reach `entries`, and start its worktree's network.
+        """Return the proxy variables and command prefix that limit a command to the hosts in `entries`.
 
-        Raise `OSError` if an entry is invalid, the network cannot start, or a port to forward is in use.
+        The network namespace and proxy for the worktree at `directory` are started on first use. Raise
+        `OSError` if an entry is invalid, the network cannot start, or a port to forward is in use.
         """
         try:
             allowed = AllowList.of(entries)
@@ -96,7 +100,7 @@ class Networks:
             return self._networks[directory].route(allowed)
 
     def release(self, directory: Path) -> None:
-        """Stop a worktree's network, if it has one, and close its connections."""
+        """Close the proxy and network namespace of the worktree at `directory`, if it has them."""
         with self._lock:
             network = self._networks.pop(directory, None)
         if network is not None:
@@ -122,7 +126,10 @@ class _Network:
 
     def route(self, allowed: AllowList) -> Route:
         if PROXY in allowed.loopback:
-            raise OSError(f"cannot forward {PROXY} into the sandbox: its proxy uses that port")
+            raise OSError(
+                f"cannot forward {PROXY} into the sandbox: the sandbox's HTTP proxy uses that port."
+                " Move your server to another port, and update `network` under [sandbox]"
+            )
         missing = {PROXY, *allowed.loopback} - self._listening
         if wanted := [each for each in missing if _family(each) == socket.AF_INET or _has_ipv6()]:
             self._listen_at(wanted, allowed)
@@ -160,7 +167,10 @@ def _has_ipv6() -> bool:
 
 
 def _listen(listener: socket.socket, endpoint: Endpoint) -> bool:
-    """Listen at an address. Close the socket and return False if the address is IPv6 and that is disabled."""
+    """Make `listener` listen at `endpoint`. Return True on success.
+
+    If the address is IPv6 and this system has IPv6 disabled, close the socket and return False.
+    """
     try:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         listener.bind(endpoint)
@@ -169,7 +179,7 @@ def _listen(listener: socket.socket, endpoint: Endpoint) -> bool:
         if error.errno != errno.EADDRNOTAVAIL or listener.family != socket.AF_INET6:
             raise OSError(
                 f"cannot forward {endpoint} into the sandbox ({error.strerror}):"
-                " if the setup command starts a server on that port, give it another one"
+                " if the setup command starts a server on that port, move that server to another port"
             ) from None
         listener.close()
         return False
@@ -177,7 +187,10 @@ def _listen(listener: socket.socket, endpoint: Endpoint) -> bool:
 
 
 def _forwarded(endpoint: Endpoint, allowed: AllowList) -> Endpoint:
-    """Return where a forwarded address leads. A server on `localhost` may listen on either IP version."""
+    """Return the destination outside the sandbox for connections to the loopback `endpoint` inside it.
+
+    If both 127.0.0.1 and ::1 are allowed on that port, return `localhost`, so that both addresses are tried.
+    """
     localhost = Endpoint("localhost", endpoint.port)
     both = {Endpoint(address, endpoint.port) for address in localhost.loopback_addresses}
     return localhost if endpoint in both and both <= allowed.loopback else endpoint

@@ -31,10 +31,14 @@ _NAT64: Final = ipaddress.IPv6Network("64:ff9b::/96")  # its last 32 bits are an
 
 
 class Blocked(Exception):
-    """The list does not allow a destination. The message is for the user, and names the entry to add."""
+    """A destination is not on the sandbox's allow list. The message tells the user what to add."""
 
     def __init__(self, target: Endpoint, internal: Address | None = None) -> None:
-        """`internal` is the address that an allowed name resolved to, if that was the cause."""
+        """Create the error for a blocked connection to `target`.
+
+        Pass `internal` if the host name is allowed but was blocked because it resolved to this private IP
+        address.
+        """
         cause, entry = "", target.host
         if internal is not None:
             cause = f", which resolves to the internal address {internal}"
@@ -50,7 +54,7 @@ class Blocked(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """The user's own HTTP proxy."""
+    """The upstream HTTP proxy that the user's environment configures, for example in `HTTPS_PROXY`."""
 
     endpoint: Endpoint
     uses_tls: bool
@@ -98,10 +102,10 @@ def basic_credentials(user: str, password: str) -> bytes:
 
 
 async def connect(target: Endpoint, allowed: AllowList, resolver: Resolver) -> Streams:
-    """Connect directly to a destination that the list allows.
+    """Connect directly to `target`, which the caller has already checked against the allow list.
 
     Raises:
-        Blocked: The name resolves only to internal addresses, and the list does not allow those.
+        Blocked: The name resolves only to internal addresses, and `allowed` does not permit them.
         OSError: The name does not resolve, or no address accepts the connection.
     """
     async with asyncio.timeout(CONNECT_SECONDS):
@@ -122,7 +126,7 @@ async def connect(target: Endpoint, allowed: AllowList, resolver: Resolver) -> S
 
 
 def usable(addresses: Sequence[Address], target: Endpoint, allowed: AllowList) -> list[Address]:
-    """Return the addresses of an allowed destination that the sandbox may connect to."""
+    """Return the `addresses` of `target` that are public or that the allow list explicitly permits."""
     return [each for each in addresses if allowed.allows_internal(target, each) or _is_public(each)]
 
 

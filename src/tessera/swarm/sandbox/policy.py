@@ -1,4 +1,4 @@
-"""Describe what a confined process may use, independently of the mechanism that enforces it."""
+"""Describe the files and hosts that a sandboxed process may use, independently of the backend."""
 
 from __future__ import annotations
 
@@ -23,9 +23,10 @@ class Mode(Enum):
 
 @dataclass(frozen=True)
 class Access:
-    """What one kind of process needs in addition to what every command in a worktree gets.
+    """Extra files, environment variables and hosts to make available to a sandboxed process.
 
-    No path may lie inside a directory that a sandbox can write, because it could be replaced with a link.
+    The `read` and `write` paths must not be inside a directory that is writable from a sandbox, because an
+    agent could replace them with symbolic links.
     """
 
     read: tuple[Path, ...] = ()
@@ -44,7 +45,7 @@ NO_ACCESS: Final = Access()
 
 @dataclass(frozen=True)
 class Policy:
-    """The files and hosts that one process may use."""
+    """The files and hosts that one sandboxed process may use."""
 
     directory: Path  # the worktree, which is also the working directory
     temporary: Path  # the worktree's own temporary directory
@@ -59,13 +60,14 @@ class Policy:
         return [path for path, given in self.paths.items() if given is mode]
 
     def mode_of(self, path: Path) -> Mode:
-        """Return the mode that applies to a path without links."""
+        """Return whether `path` is hidden, readable or writable. It must contain no symbolic links."""
         return _mode_of(path, self.paths)
 
     def grants(self) -> Iterator[tuple[Path, Mode]]:
-        """Yield rules for a mechanism that can only add access.
+        """Yield the policy as allow rules only, for backends such as Landlock that have no deny rules.
 
-        A directory with a more restricted path in it is replaced by its current entries, without links.
+        If a directory contains a more restricted path, its access cannot be granted as a whole. Its current
+        entries are granted one by one instead, skipping symbolic links.
         """
         inside: dict[Path, set[Mode]] = {}  # the modes of the rules below each directory
         for path, mode in self.paths.items():
@@ -91,10 +93,13 @@ class Policy:
 
 
 def resolve(rules: Iterable[tuple[Path, Mode]]) -> tuple[dict[Path, Mode], dict[Path, str]]:
-    """Convert rules to the `paths` and `links` of a policy. Of two rules for one path, the last applies.
+    """Convert `(path, mode)` rules to the `paths` and `links` of a `Policy`.
 
-    Rules are dropped if their path is missing, if they repeat what a parent has, or if they grant access
-    through a link that a sandbox could have written.
+    If two rules name the same path, the last wins. A rule is dropped if:
+
+    - its path does not exist,
+    - it gives the same mode that the path already inherits from a parent directory, or
+    - it grants access through a symbolic link in a writable directory, which an agent could have planted.
     """
     traced = [(*trace(path), mode) for path, mode in rules if os.path.exists(path)]
     writable = {real for real, _, mode in traced if mode is Mode.WRITE}

@@ -1,7 +1,9 @@
-"""The HTTP proxy that enforces a sandbox's list of hosts. It runs in the worker, outside the sandbox.
+"""The HTTP proxy that enforces a sandbox's host allow list. It runs in the worker, outside the sandbox.
 
 It tunnels `CONNECT` requests without decrypting them, and forwards one plain HTTP request per connection.
-The commands of a worktree share one proxy, and each one's password selects the list that applies to it.
+
+All commands of a worktree share one proxy but can have different allow lists. Each allow list has its own
+proxy password, which the command receives in its `HTTPS_PROXY` variable.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ _CLOSE: Final = (b"Connection", b"close")
 
 
 class _Rejected(Exception):
-    """A request gets an error response."""
+    """Raised to make the proxy answer the current request with an HTTP error."""
 
     def __init__(self, status: HTTPStatus, message: str, reason: str | None = None) -> None:
         super().__init__(message)
@@ -68,19 +70,22 @@ class _Peer:
 
 
 class Proxy:
-    """Handles the connections of proxy clients."""
+    """An HTTP proxy that connects sandboxed clients only to the hosts on their allow list."""
 
     def __init__(
         self, report: Callable[[Blocked], object], env: Mapping[str, str], resolver: Resolver
     ) -> None:
-        """`report` receives each refusal. The proxy variables in `env` select an upstream proxy."""
+        """Create a proxy. `report` is called for each blocked connection.
+
+        Variables in `env` such as `HTTPS_PROXY` select an upstream proxy.
+        """
         self._report = report
         self._env = env
         self._resolver = resolver
         self._passwords: dict[AllowList, str] = {}
 
     def grant(self, allowed: AllowList) -> str:
-        """Return the password with which `USER` can reach the destinations on a list."""
+        """Return the proxy password that gives a client access to the destinations in `allowed`."""
         if allowed not in self._passwords:  # replace the dictionary, because another thread iterates over it
             self._passwords = {**self._passwords, allowed: real_runtime().token()}
         return self._passwords[allowed]
@@ -134,7 +139,10 @@ class Proxy:
         for allowed, password in self._passwords.items():
             if hmac.compare_digest(given, outbound.basic_credentials(USER, password)):
                 return allowed
-        raise _Rejected(HTTPStatus.PROXY_AUTHENTICATION_REQUIRED, "use the credentials in HTTPS_PROXY")
+        raise _Rejected(
+            HTTPStatus.PROXY_AUTHENTICATION_REQUIRED,
+            "the proxy password is missing or wrong: use the credentials in HTTPS_PROXY",
+        )
 
 
 def _destination(request: h11.Request) -> tuple[Endpoint, str]:
@@ -151,7 +159,10 @@ def _destination(request: h11.Request) -> tuple[Endpoint, str]:
 
 
 def _outgoing(request: h11.Request, target: Endpoint, path: str, upstream: Upstream | None) -> h11.Request:
-    """Rebuild a request from the destination that was checked, so that no server can read another one."""
+    """Build the request to forward, with its `Host` header and URL rebuilt from the checked `target`.
+
+    The client's own values are not reused, because a server might parse them as a different destination.
+    """
     host = str(target).removesuffix(f":{hosts.DEFAULT_PORTS['http']}")
     headers = [(b"Host", host.encode()), *_end_to_end(request.headers.raw_items()), _CLOSE]
     if upstream is not None:
@@ -160,7 +171,10 @@ def _outgoing(request: h11.Request, target: Endpoint, path: str, upstream: Upstr
 
 
 def _end_to_end(headers: Iterable[tuple[bytes, bytes]]) -> Headers:
-    """Remove the headers that concern only one connection, and a length that contradicts chunking."""
+    """Return `headers` without hop-by-hop and `Proxy-*` headers.
+
+    `Content-Length` is also removed if `Transfer-Encoding` is present.
+    """
     kept = [pair for pair in headers if not pair[0].lower().startswith(b"proxy-")]
     is_chunked = any(name.lower() == b"transfer-encoding" for name, _ in kept)
     removed = (*_HOP_BY_HOP, b"content-length") if is_chunked else _HOP_BY_HOP
@@ -175,7 +189,10 @@ async def _tunnel(client: _Peer, server: _Peer, target: Endpoint, upstream: Upst
         async with asyncio.timeout(outbound.CONNECT_SECONDS):
             status = (await _final_response(server)).status_code
         if server.http.their_state is not h11.SWITCHED_PROTOCOL:
-            raise OSError(f"the worker's own proxy responded with status {status}")
+            raise OSError(
+                f"the upstream proxy responded with status {status}:"
+                " check HTTPS_PROXY and HTTP_PROXY in the worker's environment"
+            )
     await client.send(h11.Response(status_code=HTTPStatus.OK, reason="Connection established", headers=[]))
     await send(server.streams[1], client.http.trailing_data[0])
     await send(client.streams[1], server.http.trailing_data[0])
@@ -196,7 +213,10 @@ async def _forward(client: _Peer, server: _Peer, request: h11.Request) -> None:
     try:
         response = await _final_response(server, client)
         if response.status_code == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
-            raise OSError(f"the worker's own proxy responded with status {response.status_code}")
+            raise OSError(
+                f"the upstream proxy responded with status {response.status_code}:"
+                " check the credentials in the worker's HTTP_PROXY"
+            )
         headers = [*_end_to_end(response.headers.raw_items()), _CLOSE]
         await client.send(
             h11.Response(status_code=response.status_code, reason=response.reason, headers=headers)

@@ -19,7 +19,7 @@ RETRY_SECONDS: Final = 0.1  # after `accept` failed, for example because no file
 
 
 class Server:
-    """Accepts connections on any number of sockets, with one thread and one limit for all of them."""
+    """Serves any number of listening sockets from one thread, with a shared connection limit."""
 
     def __init__(self, connections_max: int = CONNECTIONS_MAX) -> None:
         self._connections_max = connections_max

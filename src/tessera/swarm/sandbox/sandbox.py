@@ -1,4 +1,4 @@
-"""Choose the backend for a `[sandbox]` section."""
+"""Choose a sandbox backend that works on this machine for the `[sandbox]` settings."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ TURN_OFF: Final = (
 
 
 class SandboxUnavailable(InvalidRequest):
-    """This machine cannot enforce the requested sandbox. `problems` has each backend's cause and cure."""
+    """This machine cannot enforce the requested sandbox.
+
+    For each backend, `problems` says why it cannot be used and how to fix that.
+    """
 
     def __init__(self, problems: Sequence[str]) -> None:
         lines = "".join(f"  {problem}\n" for problem in problems)
@@ -31,10 +34,11 @@ class SandboxUnavailable(InvalidRequest):
 
 
 class Sandbox:
-    """A backend that is known to work on this machine.
+    """A sandbox backend that was found to work on this machine, with its settings.
 
     Attributes:
-        secrets: The paths that no setting can reveal, in addition to Tessera's state directory.
+        secrets: Paths such as the store and key files, which are hidden from sandboxed processes whatever the
+            settings say. Tessera's state directory is hidden too.
     """
 
     def __init__(self, backend: Backend) -> None:
@@ -66,7 +70,7 @@ class Sandbox:
         self.secrets += [path.absolute() for path in paths]
 
     def describe(self) -> list[str]:
-        """Return one short sentence for each thing that is enforced, and for each exception to it."""
+        """Return short sentences for the user: what is enforced, and what the settings allow in addition."""
         settings = self.settings
         exceptions = {"readable": settings.read, "writable": settings.write, "passed in": settings.env}
         return [

@@ -1,4 +1,7 @@
-"""Give each worktree's temporary directory a short path, because a Unix socket's may have only 107 bytes."""
+"""Give each worktree's temporary directory a short alias, using a symbolic link.
+
+Programs create Unix sockets in `TMPDIR`, and the path of a socket is limited to 107 bytes.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +16,17 @@ PREFIX: Final = "tessera-tmp-"
 
 
 class ShortPaths:
-    """Links in the system's temporary directory, for backends that cannot mount. Safe to use in threads."""
+    """Creates symbolic links that give worktrees' temporary directories short paths. Thread-safe.
+
+    This is for sandbox backends that cannot mount a directory at a short path.
+    """
 
     def __init__(self) -> None:
         self._holders: dict[Path, TemporaryDirectory] = {}  # by worktree
         self._lock = threading.Lock()
 
     def holder(self, policy: Policy) -> Path:
-        """Return the directory that holds a worktree's link, and create both if necessary."""
+        """Return the directory with the symbolic link for `policy`'s worktree, creating both if needed."""
         with self._lock:
             if (holder := self._holders.get(policy.directory)) is None:
                 sweep(PREFIX)
@@ -30,11 +36,11 @@ class ShortPaths:
         return holder.path
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return the short path of `policy.temporary`."""
+        """Return a short alias for the temporary directory `policy.temporary`."""
         return self.holder(policy) / "private" / policy.temporary.name
 
     def release(self, directory: Path) -> None:
-        """Remove a worktree's link."""
+        """Remove the short alias that was created for the worktree at `directory`."""
         with self._lock:
             if holder := self._holders.pop(directory, None):
                 holder.remove()

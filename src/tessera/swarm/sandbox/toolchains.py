@@ -1,4 +1,4 @@
-"""Find the programs and libraries that commands need to read, and the credentials that lie among them."""
+"""Find the installed tools and libraries that a sandbox must expose, and the credentials to hide."""
 
 from __future__ import annotations
 
@@ -57,7 +57,11 @@ _SYSTEM_PROGRAMS: Final = ("/usr/bin", "/usr/sbin", "/bin", "/sbin")
 
 
 def find(env: Mapping[str, str], home: Path, state: Path) -> list[Path]:
-    """Return the paths that the tools in an environment need. Paths in Tessera's `state` are ignored."""
+    """Return the system and toolchain paths that sandboxed commands must be able to read.
+
+    These include the installations named by `PATH` and by variables such as `JAVA_HOME` in `env`. Paths in
+    `state`, Tessera's state directory, are ignored.
+    """
     named = [*env.get("PATH", "").split(os.pathsep), *(env.get(name, "") for name in LOCATIONS)]
     paths = [Path(path) for path in named if os.path.isabs(path) and not Path(path).is_relative_to(state)]
     return [path for path in _find(tuple(paths), home) if not home.is_relative_to(path)]
@@ -82,7 +86,10 @@ def of_program(program: Path, home: Path) -> list[Path]:
 
 
 def _installation(directory: Path, home: Path) -> Path:
-    """Return the installation that a directory of programs belongs to, or else that directory."""
+    """Return the installation root for a directory of executables: `/opt/node` for `/opt/node/bin`.
+
+    Return `directory` itself if no root is recognized, or if the root is too broad, like the home directory.
+    """
     if "node_modules" in directory.parts:
         return Path(*directory.parts[: directory.parts.index("node_modules") + 1])
     prefix = directory.parent
@@ -101,7 +108,10 @@ def _links_in(directory: Path) -> Iterator[Path]:
 
 @cache
 def system_secrets(directory: str = "/etc") -> list[Path]:
-    """Return what this user can read in a directory although others cannot, such as /etc/shadow for root."""
+    """Return the paths under `directory` that this user can read but that are not world-readable.
+
+    For root, an example is /etc/shadow.
+    """
     found = []
     with suppress(OSError), os.scandir(directory) as entries:
         for entry in entries:

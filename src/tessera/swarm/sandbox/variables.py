@@ -1,4 +1,4 @@
-"""Choose the worker's environment variables that a confined process inherits."""
+"""Choose which of the worker's environment variables are passed into the sandbox."""
 
 from __future__ import annotations
 
@@ -37,9 +37,10 @@ _URL_WITH_LOGIN: Final = re.compile(r"://[^/\s]*@")
 
 
 def inherited(env: Mapping[str, str], requested: Sequence[str]) -> dict[str, str]:
-    """Return the harmless variables, and those that match a `requested` name or glob.
+    """Return the variables in `env` that are known to be harmless or match a `requested` name or glob.
 
-    A URL with a login is passed only on request. Tessera's own variables are never passed.
+    A variable that contains a URL with credentials is returned only if it is requested. `TESSERA_*` variables
+    are never returned.
     """
     harmless, wanted = _any_of(HARMLESS), _any_of(requested)
     return {

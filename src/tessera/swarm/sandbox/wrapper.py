@@ -1,4 +1,7 @@
-"""Leave the policy to the user's own launcher, such as `docker run`. See docs/security.md for an example."""
+"""The sandbox backend that runs commands through a user-supplied wrapper, such as `docker run`.
+
+See docs/security.md for an example.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +30,10 @@ _INSIDE: Final = ("/bin/sh", "-c", f'eval "${{{SCRIPT}:?the wrapper must pass it
 
 
 class Wrapper(Backend):
-    """Appends each command to the `wrapper` setting.
+    """Runs each command through the user's `wrapper` command line, such as `docker run ...`.
 
-    The wrapper runs with the worker's environment, which is replaced with the command's inside it.
+    The wrapper itself gets the worker's environment variables. The command inside gets its own, filtered
+    variables.
     """
 
     name = "wrapper"
@@ -45,7 +49,11 @@ class Wrapper(Backend):
         return found and os.path.abspath(found)
 
     def problem(self) -> str | None:
-        """Refuse the settings that a wrapper would ignore."""
+        """Return why the `wrapper` setting cannot be used, or None if it can.
+
+        The wrapper's program must exist, and `backend` and `network` must not be set, because they would be
+        ignored.
+        """
         if self.settings.backend != "auto":
             return "it replaces the backend: remove either `wrapper` or `backend`"
         if self.settings.network != "open":
@@ -55,7 +63,10 @@ class Wrapper(Backend):
         return None
 
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
-        """Return the wrapper's command line, with each placeholder expanded and `argv` at the end."""
+        """Return the user's `wrapper` command line, with `argv` appended.
+
+        The placeholders `{read}` and `{write}` are replaced with the policy's readable and writable paths.
+        """
         assert self._program is not None
         outer = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
         outer |= {name: env[name] for name in strays.marks(policy.directory) if name in env}
@@ -66,18 +77,18 @@ class Wrapper(Backend):
         return Command([*_OUTSIDE, *wrapper, "/usr/bin/env", *unset, *_INSIDE, *argv], outer)
 
     def describe(self) -> list[str]:
-        """Return that nearly everything is up to the wrapper."""
+        """Return a sentence that tells the user that isolation depends on their wrapper command."""
         program = self.settings.wrapper[0]
         return [
             f"Tessera only filters the environment. Files, processes and the network are up to {program}."
         ]
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short path that leads to `policy.temporary`."""
+        """Return a short alias for `policy.temporary`, because Unix socket paths are limited in length."""
         return self._short_paths.temporary_directory(policy)
 
     def release(self, directory: Path) -> None:
-        """Remove the short path of a worktree's temporary directory."""
+        """Remove the alias that `temporary_directory` created for the worktree at `directory`."""
         self._short_paths.release(directory)
 
 
@@ -92,7 +103,11 @@ def _script(policy: Policy, env: Mapping[str, str]) -> Iterator[str]:
 
 
 def _expand(arguments: Sequence[str], grants: Sequence[tuple[Path, Mode]]) -> Iterator[str]:
-    """Repeat each argument that has a placeholder for every path with that mode, except the system's."""
+    """Expand the `{read}` and `{write}` placeholders in the wrapper's `arguments`.
+
+    An argument with `{read}` is repeated for each readable path in `grants`, and one with `{write}` for each
+    writable path. Read-only system directories such as /usr are skipped.
+    """
     system = tuple(os.path.join(path, "") for path in toolchains.SYSTEM)
     grants = [
         (path, mode) for path, mode in grants if mode is Mode.WRITE or not f"{path}/".startswith(system)

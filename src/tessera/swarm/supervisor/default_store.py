@@ -1,7 +1,8 @@
 """Keep a swarm's default store in the git directory, where `git clean -fdx` cannot delete it.
 
-`tessera.db` in the checkout is a symbolic link to it, so every command and every earlier release finds the
-store in its usual place. All of a store's auxiliary files are created next to the real file.
+`tessera.db` in the checkout is a symbolic link to the real file, so that all commands, including those of
+older Tessera releases, find the store in its usual place. Auxiliary files such as SQLite's write-ahead log
+are created next to the real file.
 """
 
 from __future__ import annotations
@@ -19,17 +20,21 @@ NAME: Final = "tessera.db"
 
 
 def find(checkout: Checkout, location: str) -> str:
-    """Return the location of the store that `link_if_default` would use, without creating the link."""
+    """Return where the store at `location` really is, without changing any files.
+
+    If `location` is the checkout's `tessera.db` and that symbolic link was deleted, return the real file in
+    the git directory. Otherwise return `location`.
+    """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     is_link = "://" not in location and Path(location).parent.resolve() / Path(location).name == link
     return str(file) if is_link and not os.path.lexists(link) and file.exists() else location
 
 
 def link_if_default(checkout: Checkout, location: str, say: Callable[[str], object]) -> str:
-    """Create or restore the link if `location` is the checkout's default store.
+    """If `location` is the default store, make `tessera.db` a symbolic link into the git directory.
 
-    Return the location that other processes should use, which does not depend on the link. An existing store
-    in the checkout stays where it is.
+    Return the location that other processes should use, which stays valid if the link is deleted. If
+    `tessera.db` is already a regular file, it is left in place.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     if "://" in location or Path(location).parent.resolve() / Path(location).name not in (link, file):

@@ -24,7 +24,7 @@ BLOCKED_POLL_SECONDS: Final = 2
 
 
 class Drain:
-    """Watches the queues of a swarm, with their landing queues."""
+    """Checks whether a swarm's task queues and their merge queues still have work to do."""
 
     def __init__(self, store: Tessera, queues: Sequence[str], runtime: Runtime) -> None:
         self._store = store
@@ -38,14 +38,14 @@ class Drain:
         self._still_blocked: set[str] = set()  # tasks that were seen between two retries since then
 
     def is_empty(self) -> bool:
-        """Return True if no task is left to run, answer or land."""
+        """Return True if no task is ready, running or waiting, including merge tasks."""
         counts = self._store.counts().queues
         return not any(
             counts[name].ready or counts[name].leased or counts[name].waiting for name in self._queues
         )
 
     def is_landing(self) -> bool:
-        """Return True if a branch is landing, or can land without the help of a person."""
+        """Return True if a branch is being merged, or is ready to merge without a person's help."""
         for queue in self._landings:
             blocked = {question.task_id for question in blockers.open_questions(self._store, queue)}
             now = self._store.counts().as_of
@@ -58,11 +58,11 @@ class Drain:
         return False
 
     def is_stuck(self) -> bool:
-        """Return True once only blocked tasks, and tasks that wait for them, have remained for a while.
+        """Return True if every remaining task is blocked or depends on a blocked task.
 
-        A retry that is still running may be about to succeed, and a problem from an earlier run may have been
-        fixed. So each blocked task must also have been retried in this run, and released again. There is
-        no such wait if failed dependencies block all tasks, since those are not retried.
+        If failed dependencies block everything, return True immediately. Other problems, such as a failing
+        setup command, might get fixed, so those tasks are retried. They count as stuck only after 20 seconds,
+        and only when each has been retried in this run and was blocked again.
         """
         now_us = self._runtime.elapsed_us()
         if now_us < self._poll_at_us:
@@ -87,7 +87,10 @@ class Drain:
         return blocked <= self._still_blocked and not self._waits_for_other_queues()
 
     def _only_blocked(self) -> set[str]:
-        """Return the ids of the blocked tasks if no other task can run or awaits an answer, or else none."""
+        """Return the ids of the tasks that are blocked by a problem, if nothing else can make progress.
+
+        Return an empty set if any other task can run or is waiting for an answer.
+        """
         blocked = {
             question.task_id
             for queue in self._queues
@@ -108,7 +111,10 @@ class Drain:
         return set() if self._awaits_answer() else runnable
 
     def _awaits_answer(self) -> bool:
-        """Return True if a task is parked for another reason than a dependency that is still failed."""
+        """Return True if a task is waiting for a person's answer.
+
+        Tasks that are waiting only because a dependency has failed do not count.
+        """
         queues = [queue for queue in self._queues if self._store.backlog(queue).parked]
         found = self._monitor.read() if queues else []
         blocked = {task_id for each in found for task_id in (*each.task_ids, *each.join_ids)}

@@ -1,4 +1,7 @@
-"""Clean up after processes and tasks that have ended. Anything that holds work is kept and reported."""
+"""Clean up after processes and tasks that have ended.
+
+Branches and worktrees with unmerged changes are kept and reported.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +46,9 @@ def end_orphans(repository: Repository) -> None:
 
 
 def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> None:
-    """Remove orphans, stale locks, and the worktrees of tasks and sessions that have ended.
+    """Clean up orphaned processes, stale locks, and the worktrees of ended tasks and sessions.
 
-    A worktree's files are committed to its branch first.
+    A worktree's changes are committed to its branch before the worktree is removed.
     """
     end_orphans(repository)
     repository.remove_stale_locks()
@@ -72,7 +75,7 @@ def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live:
 def release_leases(store: Tessera, has_exited: Callable[[str], bool]) -> None:
     """Release the tasks of killed workers, so that they restart immediately and no failure is counted.
 
-    `has_exited` receives a worker's name.
+    `has_exited(name)` must return True if the worker with that name is no longer running.
     """
     for worker in store.workers():
         for held in worker.tasks if has_exited(worker.worker) else ():
@@ -87,13 +90,16 @@ def release_leases(store: Tessera, has_exited: Callable[[str], bool]) -> None:
 
 
 def delete_merged(repository: Repository, target: str) -> None:
-    """Delete the branches that the commit `target` contains. Call this only while no agent is running."""
+    """Delete the task branches that are merged into `target`. Call this only while no agent is running."""
     for branch in repository.checkout.task_branches(f"--merged={target}"):
         repository.branches.delete(branch, if_part_of=target)
 
 
 def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTask]) -> None:
-    """Delete the branches that another machine has landed as new commits, by squashing or rebasing them."""
+    """Delete the local branches of `tasks` that have been merged.
+
+    This covers branches that another machine squashed or rebased, which git does not recognize as merged.
+    """
     landed = _by_branch_name(task for task in tasks if task.status is Status.LANDED)
     for branch in repository.checkout.task_branches():
         if (task := landed.get(_task_part(branch))) is not None:
@@ -105,9 +111,9 @@ def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTa
 def report(
     checkout: Checkout, target: str, tasks: Iterable[UserTask] = (), *, with_pull_requests: bool = True
 ) -> Iterator[str]:
-    """Yield lines about the branches that the commit `target` lacks, and about the remaining worktrees.
+    """Yield report lines about task branches not merged into `target`, and about leftover worktrees.
 
-    An open pull request stands for all branches of its task.
+    If a task has an open pull request, that pull request is listed instead of the task's branches.
     """
     by_name = _by_branch_name(tasks)
     unmerged = checkout.task_branches(f"--no-merged={target}")
@@ -134,7 +140,10 @@ def report(
 def _unmerged_branches(
     checkout: Checkout, target: str, branches: Mapping[str, str], failed: set[str]
 ) -> Iterator[str]:
-    """Yield a line for each branch. Never advise a merge, which would bypass the hooks and the check."""
+    """Yield a report line for each unmerged branch, with its size and a `git diff` command.
+
+    The lines never suggest `git merge`, because that would bypass the hooks and the check.
+    """
     by_commit = {commit: branch for branch, commit in branches.items()}
     if 1 < len(by_commit) <= PAGE_MAX:  # omit branches that are part of another one
         tips = checkout.git.text("merge-base", "--independent", *by_commit).split()

@@ -1,7 +1,7 @@
 """Detect swarms in other clones that work on the same queues.
 
-Without `[landing] push`, a branch exists only in the clone that created it. Each clone would then land a
-different part of the work.
+Without `push` under `[landing]`, a branch exists only in the clone that created it. If two such clones shared
+a queue, each would merge only the tasks that it ran, and neither would have all of the work.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) 
 
 
 def explanation(locations: Iterable[str]) -> str:
-    """Return the message for a swarm without `push` that shares its queues."""
+    """Return the message that swarms at `locations` use the same queues without a shared remote."""
     return (
         f"another clone ({', '.join(sorted(locations))}) is working on the same queues. Without a remote,"
         f' each clone would get only a part of the work. Set push = "origin" under [landing] in the {FILE} of'

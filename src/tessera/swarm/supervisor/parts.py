@@ -1,4 +1,4 @@
-"""The processes that a `swarm.toml` calls for: agent workers, the lander and services."""
+"""Derive a swarm's processes from `swarm.toml`: agent workers, the merge worker and services."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _HASH_CHARS: Final = 8  # at the end of a worker name that was too long
 
 
 def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
-    """Return a spec for each `[[agents]]` block, or for each of its live sessions."""
+    """Return the configuration of each agent worker that `swarm` needs.
+
+    Each `[[agents]]` block gets one worker. A block with `live = true` gets one for each interactive session.
+    """
     return [
         WorkerSpec(
             _worker_name(name, root),
@@ -44,7 +47,7 @@ def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
 
 
 def named_agents(swarm: Swarm) -> Iterator[tuple[str, Agents]]:
-    """Yield each agent worker's name, as `tessera top` shows it, with its block."""
+    """Yield each agent worker's name, as `tessera top` shows it, with its `[[agents]]` settings."""
     for number, block in enumerate(swarm.agents, start=1):
         name = f"{Path(block.runs.split()[0]).name}-{number}"
         if block.live and block.count > 1:
@@ -54,7 +57,7 @@ def named_agents(swarm: Swarm) -> Iterator[tuple[str, Agents]]:
 
 
 def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
-    """Return the spec of the one worker that lands the branches of all queues."""
+    """Return the configuration of the merge worker, which merges finished tasks from all queues."""
     return WorkerSpec(
         _worker_name(f"landing-{swarm.queues[0]}", root),
         str(root),
@@ -73,7 +76,7 @@ def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
 def web_ui(swarm: Swarm, env: Mapping[str, str]) -> list[str]:
     """Return the `tessera` arguments that serve the web UI.
 
-    Without a `port` setting it uses the default port, or a free one if another swarm has taken that.
+    Without a `port` setting, the web UI uses the default port, or a free port if the default is taken.
     """
     if swarm.port is None:
         return ["serve", "--link-only", "--port", str(from_environ(env).port), "--port-fallback"]
@@ -81,7 +84,11 @@ def web_ui(swarm: Swarm, env: Mapping[str, str]) -> list[str]:
 
 
 def needs_wake_service(swarm: Swarm, root: Path, env: Mapping[str, str], runtime: Runtime) -> bool:
-    """Return True if live sessions could be woken by the repository's name, but no wake service runs."""
+    """Return True if this swarm should start the wake service, which sends prompts to idle agents.
+
+    That is the case if the swarm has live (interactive) sessions, the repository is registered with the gita
+    multi-repository tool, and no wake service is running yet.
+    """
     registry = gita_registry.Registry(gita_registry.registry_path(env), runtime)
     if any(block.live for block in swarm.agents) and registry.name_of(root) is not None:
         try:
@@ -107,12 +114,16 @@ def location_of(worker: str) -> str | None:
 
 
 def is_own(worker: str, root: Path) -> bool:
-    """Return True if `tessera up` in this checkout, on this machine, gave a worker its name."""
+    """Return True if `worker` is the name of a `tessera up` worker for this machine and checkout."""
     return worker == _worker_name(worker.partition("@")[0], root)
 
 
 def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
-    """Return the other blocks on a block's queues. Its worker may claim their unfinished conversations."""
+    """Return the other `[[agents]]` blocks that share a queue with `block`.
+
+    The worker for `block` may claim a task that one of their agents started, so it must be able to resume
+    that agent's conversation. Blocks with live sessions or plain commands are excluded.
+    """
     if block.live or block.program is None:
         return ()
     return tuple(

@@ -1,4 +1,4 @@
-"""Before any agent starts, verify that work on the target branch could be prepared, checked and landed."""
+"""Before any agent starts, verify that setup, the check and commits work on the target branch."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _MISSING_DEPENDENCY: Final = re.compile(
 
 
 class Preflight:
-    """The steps that `tessera up` takes once, before it starts any process."""
+    """The checks that `tessera up` runs once, before it starts any process."""
 
     def __init__(
         self, repository: Repository, workspaces: Workspaces, say: Callable[[str], object], runtime: Runtime
@@ -45,9 +45,9 @@ class Preflight:
         self._runtime = runtime
 
     def run(self, signals: Signals) -> bool:
-        """Return True if agents may start, or False if a signal has interrupted the preflight.
+        """Run the checks. Return True if agents may start, or False if a signal interrupted the checks.
 
-        Raise `InvalidRequest`, with the cause and the remedy, if no work could land.
+        Raise `InvalidRequest`, with the cause and the fix, for a problem that would prevent every merge.
         """
         try:
             with signals.interrupting():
@@ -84,7 +84,7 @@ class Preflight:
         return tip if tip and repository.clone.git.is_ancestor(local, tip) else repository.starting_point()
 
     def _compare(self, local: str, tip: str | None) -> str | None:
-        """Explain what will happen if the local branch has commits that the remote lacks."""
+        """Compare the `local` target branch with the remote's `tip`. Return a notice for the user, if any."""
         repository, target, remote = self._repository, self._repository.target, self._repository.remote
         assert remote is not None
         if tip is None and repository.uses_pull_requests:
@@ -142,7 +142,7 @@ class Preflight:
             self._say("commits are signed")
 
     def _check(self, commit: str, should_stop: Callable[[], bool]) -> None:
-        """Run setup and the check on a commit, unless they have passed with these settings before."""
+        """Run the setup and check commands on `commit`, unless it already passed with the same settings."""
         repository, workspace = self._repository, self._workspaces.settings
         landing, target = repository.landing, repository.target
         record = repository.clone.state / _PASSED
@@ -171,7 +171,10 @@ class Preflight:
             file.write(digest)
 
     def _explain(self, failure: CheckFailure) -> None:
-        """Raise `InvalidRequest` for a failure, or only print a warning if the settings allow that."""
+        """Raise `InvalidRequest` for a failed setup or check.
+
+        A failed check only prints a warning, unless `preflight = "require"` is set.
+        """
         target = self._repository.target
         if failure.in_setup:
             raise InvalidRequest(

@@ -49,7 +49,11 @@ class Part:
 
     @classmethod
     def worker(cls, spec: WorkerSpec, env: Mapping[str, str], runtime: Runtime) -> Part:
-        """Return the part that runs a worker. Its argument only labels the process in the output of `ps`."""
+        """Return a supervised process that runs the worker described by `spec`.
+
+        The worker reads `spec` from stdin. Its command-line argument (`work` or `land`) is only a label for
+        `ps`.
+        """
         role = "land" if spec.agents is None else "work"
         return cls(spec.name, (*_WORKER, role), env, runtime, msgspec.json.encode(spec))
 
@@ -59,7 +63,10 @@ class Part:
         return self._process is not None
 
     def start_if_due(self) -> None:
-        """Start the process, unless it is running, backing off or finishing."""
+        """Start the process if it is not running and its restart delay has passed.
+
+        After `finish` has been called, the process is never started again.
+        """
         now_us = self._runtime.elapsed_us()
         if self._process is None and now_us >= self._start_at_us and not self._is_finishing:
             with _readable(self._stdin) as stdin:
@@ -67,7 +74,7 @@ class Part:
             self._started_us = now_us
 
     def has_exited(self, say: Callable[[str], object]) -> bool:
-        """Return True if the process has exited since the last call, and schedule its restart."""
+        """Return True if the process has exited since the last call. If so, also schedule its restart."""
         if self._process is None or not self._process.has_exited():
             return False
         code, self._process = self._process.reap(), None
@@ -101,7 +108,10 @@ class Part:
 
 @contextmanager
 def _readable(content: bytes) -> Iterator[int]:
-    """Yield the descriptor of an unnamed file with this content. Writing to a pipe could block."""
+    """Context manager that yields the descriptor of a temporary file that contains `content`.
+
+    It serves as a child's stdin. A pipe is not used, because writing to it could block.
+    """
     with tempfile.TemporaryFile() as file:
         file.write(content)
         file.seek(0)
@@ -119,7 +129,7 @@ def stop_all(parts: Sequence[Part]) -> None:
 class Signals:
     """Records the signals that arrive during a `with` block.
 
-    A second SIGTERM or Ctrl-C kills this process, and with it all parts.
+    A second SIGTERM or Ctrl-C kills this process immediately, along with all processes that it supervises.
     """
 
     def __init__(self) -> None:
@@ -139,12 +149,15 @@ class Signals:
             signal.signal(number, handler)
 
     def any_arrived(self) -> bool:
-        """Return True if the user has asked the swarm to stop or to finish."""
+        """Return True if a signal has asked the swarm to exit, either now or after its running tasks."""
         return self.finish or self.stop.is_set()
 
     @contextmanager
     def interrupting(self) -> Iterator[None]:
-        """Raise `KeyboardInterrupt` in the block when a signal arrives. For calls that cannot poll."""
+        """Context manager that raises `KeyboardInterrupt` in the `with` block when a signal arrives.
+
+        Use it around blocking calls that cannot poll `any_arrived`.
+        """
         self._interrupts = True
         try:
             if self.any_arrived():
@@ -167,7 +180,9 @@ class Signals:
 
 @contextmanager
 def only_one(path: Path) -> Iterator[None]:
-    """Hold a checkout's swarm lock, and record this process's id in it for `tessera down`.
+    """Context manager that locks the file `path`, so that only one swarm runs in a checkout.
+
+    The file holds this process's id, for `tessera down`.
 
     Raise `InvalidRequest` if another process holds the lock.
     """
@@ -191,7 +206,10 @@ def was_killed(path: Path) -> bool:
 
 
 def end(path: Path, number: signal.Signals) -> bool:
-    """Signal the swarm that holds a lock file, and wait for it to exit. Return False if there is none."""
+    """Send a signal to the swarm that holds the lock file `path`, and wait for it to exit.
+
+    Return False if no swarm is running.
+    """
     try:
         file = path.open("r")
     except FileNotFoundError:

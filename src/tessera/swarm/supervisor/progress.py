@@ -33,7 +33,10 @@ def say(text: str) -> None:
 
 
 class TaskProgress:
-    """A worker listener that names tasks by title. The lander reports its successes itself."""
+    """Prints a line, with the task's title, when a worker starts, finishes or fails a task.
+
+    Successful merges are not printed here, because the merge worker prints them itself.
+    """
 
     def __init__(self, store: Tessera, spec: WorkerSpec) -> None:
         self._store = store
@@ -87,7 +90,7 @@ class TaskProgress:
         say(f"could not submit {title} (the store is not responding); retrying for up to {seconds:.0f} s")
 
     def _report_release(self, lease: Lease, title: str) -> None:
-        """Report if the agent itself has parked its task with a question, or has split it."""
+        """Print a line if a released task is now waiting for an answer or was split into subtasks."""
         with suppress(TesseraError):
             task = self._store.task(lease.task_id)
             if task.attempts == lease.attempts and task.parks > lease.parks:
@@ -98,7 +101,10 @@ class TaskProgress:
 
 
 class OpenQuestions:
-    """Reports the questions that agents ask while they keep working. No worker is notified of these."""
+    """Prints the questions that agents ask without pausing their work.
+
+    These questions do not end a lease, so no worker prints them and the store must be polled.
+    """
 
     def __init__(self, store: Tessera, queues: Sequence[str], say: Callable[[str], object]) -> None:
         self._store = store
@@ -107,7 +113,7 @@ class OpenQuestions:
         self._reported: set[str] = set()
 
     def report_new(self) -> None:
-        """Print each such question once."""
+        """Print the open questions of running agents that have not been printed yet."""
         for queue in self._queues:
             for asked in blockers.all_open_questions(self._store, queue):
                 if (
@@ -125,13 +131,16 @@ class OpenQuestions:
 
 
 def _is_permission(asked: Question) -> bool:
-    """Return True if a question is about a permission. The worker that asks it also prints it."""
+    """Return True if `asked` is an agent's request for permission or for more budget."""
     schemas = (ANSWER_SCHEMA, {"enum": [ALLOW, ALWAYS, REFUSE]})
     return asked.question.startswith("May the agent ") and asked.answer_schema in schemas
 
 
 def read_title(store: Tessera, task_id: str) -> str:
-    """Return the short title of a task, or of the task that a landing is for. Fall back to the id."""
+    """Return a task's short title, or its id if it has none.
+
+    For a merge task, return the title of the task whose branch it merges.
+    """
     with suppress(TesseraError):
         for task in store.find_tasks(id_prefix=task_id, limit=1).tasks:
             title = task.title.removeprefix(
@@ -142,13 +151,13 @@ def read_title(store: Tessera, task_id: str) -> str:
 
 
 def abridged(error: str) -> str:
-    """Return an error on one line. Of a long one, keep the start and the end, where the cause usually is."""
+    """Return `error` on a single line. If it is long, keep only its start and its end."""
     line = shortened(error, sys.maxsize)
     return line if len(line) <= 2 * REASON_CHARS else f"{line[:REASON_CHARS]} … {line[-REASON_CHARS:]}"
 
 
 def _failure(report: Report) -> str:
-    """Return whether and when a failed task is retried, followed by the error."""
+    """Format a failed attempt as text, such as `(no retries left): ERROR`."""
     state, separator, error = report.why.partition("; ")
     if report.receipt is None or not separator:
         state, error = "", report.why
@@ -160,7 +169,7 @@ def _failure(report: Report) -> str:
 
 
 def _occasion(lease: Lease, *, is_agent: bool, has_run: bool) -> str:
-    """Return why a task starts again, or an empty string if this is its first start."""
+    """Return a suffix such as ` (retry 2)` that says why a task is starting again, or else ""."""
     if lease.failures:
         return f" (retry {lease.failures})"
     if has_run:

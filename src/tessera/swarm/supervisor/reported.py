@@ -1,6 +1,7 @@
-"""The user's tasks as a closing report shows them.
+"""Load the user's tasks for the summary that is printed when a swarm stops.
 
-These details take requests for single tasks, so `task_status`, which the poller reads often, omits them.
+This adds pull request and issue details to what `task_status` returns. They need extra queries for each task,
+which would be too slow for `task_status`, because that is polled frequently.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
 
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
-    """Return the user's tasks in a queue, with their open pull requests and the fate of their issues."""
+    """Return the user's tasks in a queue, each with its open pull request, if any.
+
+    A stopped task whose issue was closed or started over gets the status `CANCELLED` or `REPLACED`.
+    """
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, map(_issue_and_generation, tasks))))
     return [_detailed(store, task, newest) for task in tasks]
@@ -47,7 +51,10 @@ def _issue_and_generation(task: UserTask) -> tuple[str, int] | None:
 
 
 def _is_withdrawn(store: Tessera, task: UserTask) -> bool:
-    """Return True if a task's issue was closed or lost its label, and the task has not been retried."""
+    """Return True if a task's issue was withdrawn and the task has not been retried since.
+
+    An issue is withdrawn when it is closed, or when it loses the label that assigns it to the swarm.
+    """
     last = task.last
     is_cancelled_landing = last.state == "cancelled" and last.kind == landing_tasks.KIND
     if is_cancelled_landing and store.task(last.task_id).cancel_reason == ENDED:

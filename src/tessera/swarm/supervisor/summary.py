@@ -20,7 +20,11 @@ _PROBLEMS_MAX: Final = 3  # blocked tasks usually share one cause
 
 
 def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Advice) -> Iterator[str]:
-    """Yield the failed and blocked tasks with advice, and then one line of counts for each queue."""
+    """Yield the lines of the summary that `tessera up` prints when it stops.
+
+    Failed, blocked and waiting tasks come first, with suggested commands. A line of totals for each queue
+    follows.
+    """
     tasks = [task for tasks in by_queue.values() for task in tasks]
     yield from _failures(store, [task for task in tasks if task.status is Status.FAILED], advice)
     stuck = [task for task in tasks if task.status is Status.BLOCKED]

@@ -1,4 +1,4 @@
-"""The status of each of the user's tasks, read through any store's public operations."""
+"""Work out the status of the user's tasks, using only the public API so that every store works."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _NOT_LANDED: Final = '"landed":null'  # in the stored output of a landing that w
 
 @dataclass(frozen=True)
 class UserTask:
-    """One task as the user sees it."""
+    """A task as the user sees it: the original task together with its retries and its merge tasks."""
 
     task_ids: list[str]  # of the original, its requeues and its send-backs
     last: FoundTask  # the task or landing that decides the status
@@ -69,7 +69,11 @@ def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
 
 
 def _snapshot(store: Tessera, queue: str, landings: str) -> Snapshot[FoundTask]:
-    """Read a queue and its landings in pages. Only a landing that did not land needs its own request."""
+    """Load all tasks of `queue` and of its merge queue, `landings`.
+
+    Tasks are read in pages. Only the merge tasks that ended without merging need an extra query each, for
+    their outcome.
+    """
     queues = (queue, landings)
     members = {task.task_id: task for name in queues for task in find_all(store, name)}
     unresolved = {

@@ -51,7 +51,10 @@ WantedBy=default.target
 
 
 def systemd(root: Path, programs: Sequence[str], env: Mapping[str, str], args: Sequence[str] = ()) -> str:
-    """Return a systemd user unit. Its agents find the same programs and store as a process with `env`."""
+    """Return a systemd user unit that runs `tessera up` in `root`.
+
+    Variables such as `PATH` and `TESSERA_STORE` are copied from `env` into the unit.
+    """
     return _UNIT.format(
         count=len(programs),
         programs=", ".join(dict.fromkeys(programs)),
@@ -67,7 +70,7 @@ def systemd(root: Path, programs: Sequence[str], env: Mapping[str, str], args: S
 
 
 def launchd(root: Path, env: Mapping[str, str], args: Sequence[str] = ()) -> str:
-    """Return a launchd property list for `~/Library/LaunchAgents`."""
+    """Return a launchd property list that runs `tessera up` in `root`, for `~/Library/LaunchAgents`."""
     log = str(Path.home() / "Library" / "Logs" / f"{_name(root)}.log")
     job = {
         "Label": f"dev.tessera.{_name(root)}",

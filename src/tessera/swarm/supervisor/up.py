@@ -40,7 +40,7 @@ _UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
 
 
 class RunningSwarm:
-    """The processes of one checkout."""
+    """Runs and supervises a checkout's swarm: its agent workers, merge worker and services."""
 
     def __init__(
         self,
@@ -52,9 +52,11 @@ class RunningSwarm:
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
-        """Create missing queues. `env` is the environment of all processes, and names the store.
+        """Set up the swarm and create any missing queues, without starting a process.
 
-        Raise `InvalidRequest` if another clone is using the queues and there is no remote to share.
+        `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`. Raise
+        `InvalidRequest` if another clone is working on the same queues and `push` is not set under
+        `[landing]`.
         """
         landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
         self._repository = repository
@@ -83,10 +85,12 @@ class RunningSwarm:
         self._is_finishing = False
 
     def run(self, signals: Signals, listed: Collection[str], *, drain: bool) -> bool:
-        """Run the preflight, and then keep all processes running until a signal arrives.
+        """Run the preflight checks, and then keep all processes running until a signal arrives.
 
-        With `drain`, also stop when there is nothing left to do. Return False if a task is left, or if a
-        task failed in this run or is `listed` and has failed. Raise `InvalidRequest` if the preflight fails.
+        With `drain`, also stop when there is nothing left to do.
+
+        Return True if no task is unfinished and none has failed. A failure from before this run counts only
+        if the task's id is in `listed`. Raise `InvalidRequest` if the preflight checks fail.
         """
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
@@ -132,8 +136,8 @@ class RunningSwarm:
                 )
             except (Forbidden, ScopeDenied):
                 raise InvalidRequest(
-                    f"the queue {queue} does not exist or the API key does not cover it, and the key may not"
-                    " create queues. Run `tessera up` once with an admin key, or use a key for this queue"
+                    f"this API key cannot find or create the queue {queue}. If the queue does not exist yet,"
+                    " run `tessera up` once with an admin key. Otherwise, use a key that covers this queue"
                 ) from None
 
     def _services(self, env: Mapping[str, str]) -> list[Part]:
@@ -150,7 +154,7 @@ class RunningSwarm:
         return [Part(name, (*TESSERA, *args), env, self._runtime) for name, args in services.items()]
 
     def _supervise(self, *, finish: bool, drain: bool) -> bool:
-        """Clean up after processes that have exited, and start those that are due. Return True to stop."""
+        """Clean up after exited processes and start any that are due. Return True if it is time to stop."""
         if finish and not self._is_finishing:
             self._is_finishing = True
             for part in self._agents:
@@ -174,7 +178,11 @@ class RunningSwarm:
         return False
 
     def _has_polled(self) -> bool:
-        """Return True if the forge has no more tasks to give and knows all results, or keeps failing."""
+        """Return True if `--drain` need not wait any longer for the forge (such as GitHub) to be polled.
+
+        That is the case if no forge is polled, if the latest poll is up to date with the tasks in the store,
+        or if polling keeps failing.
+        """
         queues = self._swarm.queues
         if not self._polls:
             return True
@@ -207,7 +215,7 @@ class RunningSwarm:
                 self._say(f"warning: {other_clones.explanation(new)}")
 
     def _sync_checkout(self) -> None:
-        """Fast-forward the checkout to what other machines have landed."""
+        """Fast-forward the checkout to include the commits that other machines have merged."""
         try:
             destinations.for_repository(self._repository, self._say).sync_checkout()
         except GitError as error:

@@ -19,7 +19,10 @@ _PLAIN_NAME: Final = re.compile(r"\w[\w.-]*")  # not a path, an assignment or ot
 
 
 def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
-    """Install missing adapters. Raise `InvalidRequest` if an agent program or command is not installed."""
+    """Raise `InvalidRequest` if an agent program or command that `swarm` uses is not installed.
+
+    Missing Agent Client Protocol adapters (npm packages) are installed.
+    """
     for block in filter(None, (*swarm.agents, swarm.review.agent)):
         if block.live:
             from tessera.swarm.runners.live import session
@@ -34,7 +37,10 @@ def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
 
 
 def require_forge(swarm: Swarm, env: Mapping[str, str], say: Callable[[str], object]) -> None:
-    """Raise `InvalidRequest` if a forge is used, and its token is missing or lacks access."""
+    """Check the access token for the swarm's forge (such as GitHub), if the swarm uses one.
+
+    Raise `InvalidRequest` if the token is missing or lacks access.
+    """
     if swarm.forge is not None and swarm.forge.is_polled:
         from tessera.swarm.forges import connect
 
@@ -43,15 +49,19 @@ def require_forge(swarm: Swarm, env: Mapping[str, str], say: Callable[[str], obj
 
 
 def require_agents_for(tasks: Sequence[PlannedTask], swarm: Swarm) -> None:
-    """Raise `InvalidRequest` if no agent on a task's queue accepts the task's effect class."""
+    """Raise `InvalidRequest` if no agent accepts the effect class (allowed side effects) of a task.
+
+    Only the agents on that task's queue count.
+    """
     for task in tasks:
         blocks = [block for block in swarm.agents if task.request["queue"] in block.all_queues]
         effect = task.request.get("effect_class", "read")
         if not any(effect in (block.effect_classes or EFFECT_CLASSES) for block in blocks):
             raise InvalidRequest(
                 f"{task.item.place}: no agent in {FILE} takes tasks of the effect class {effect!r}:"
-                f" {task.item.label}. End the line with another class, such as effect=write-repo, or change"
-                " effect_classes"
+                f" {task.item.label}. The effect class is the side effects that a task may have. End the"
+                " task's line with another class, such as `effect=write-repo`, or change `effect_classes`"
+                " under [[agents]]"
             )
 
 

@@ -23,7 +23,10 @@ RENEW_DAYS: Final = 7  # before expiry. The old key stays valid until then, so i
 
 
 def renew(store: Tessera, checkout: Checkout, now_us: int) -> bool:
-    """Write a new key to the file, unless its key is valid for long enough. Return True if it was renewed."""
+    """Issue and save a new API key for the web UI if needed. Return True if a key was issued.
+
+    A new key is needed if the saved one is missing, is invalid or expires within 7 days.
+    """
     path = state_directory.ensure(checkout) / FILE
     _link(checkout, path)
     expiry = path.with_suffix(".expires")
@@ -39,19 +42,19 @@ def renew(store: Tessera, checkout: Checkout, now_us: int) -> bool:
 
 
 def shown_path(checkout: Checkout) -> Path:
-    """Return the path at which the user finds the key."""
+    """Return the path of the web UI's key file, in the form to show to the user."""
     link = Path(CONTROL_DIRECTORY, FILE)
     return link if (checkout.root / link).exists() else state_directory.ensure(checkout) / FILE
 
 
 def exists(checkout: Checkout) -> bool:
-    """Return True if a key has been issued for this checkout."""
+    """Return True if a web UI key has been issued for this checkout."""
     directories = (state_directory.find(checkout), checkout.root / CONTROL_DIRECTORY)
     return any((directory / FILE).exists() for directory in directories if directory)
 
 
 def revoke_all(store: Tessera, checkout: Checkout) -> None:
-    """Revoke all keys that were issued for this checkout."""
+    """Revoke all web UI keys that were issued for this checkout."""
     issued = store.keys()
     for key in issued:
         if key.name == _label(checkout) and key.revoked_at is None:
@@ -59,7 +62,10 @@ def revoke_all(store: Tessera, checkout: Checkout) -> None:
 
 
 def _link(checkout: Checkout, path: Path) -> None:
-    """Point the checkout's link at `path`. A key that an earlier release left in its place moves there."""
+    """Make `.tessera/key` in the checkout a symbolic link to the key file `path`.
+
+    Older releases stored the key itself in `.tessera/key`. Such a key is first moved to `path`.
+    """
     link = checkout.control_path(FILE)
     if link.is_file() and not link.is_symlink():
         for old in filter(Path.exists, (link.with_suffix(".expires"), link)):

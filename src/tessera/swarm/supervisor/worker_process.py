@@ -1,6 +1,7 @@
 """The main program of each worker that `tessera up` starts.
 
-The spec arrives as JSON on stdin. On the command line, other users could read `[workspace] env`.
+The worker's configuration (`WorkerSpec`) arrives as JSON on stdin. It is not passed on the command line,
+because other users could then see the secrets that `[workspace] env` may contain.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ YOUNG_OBJECTS_MAX: Final = 30_000  # with the default of 700, imports would trig
 
 
 def main() -> None:
-    """Run the worker until a signal stops it. The environment names the store and the key."""
+    """Run the worker until a signal stops it.
+
+    `TESSERA_STORE` selects the store, and `TESSERA_KEY_FILE` optionally names a file with an API key.
+    """
     gc.set_threshold(YOUNG_OBJECTS_MAX)
     atexit.register(gc.freeze)  # skips the final garbage collection
     spec = msgspec.json.decode(sys.stdin.buffer.read(), type=WorkerSpec)

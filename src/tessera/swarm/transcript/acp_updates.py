@@ -1,4 +1,4 @@
-"""Record a conversation over the Agent Client Protocol (ACP)."""
+"""Record an Agent Client Protocol (ACP) conversation in a task's transcript."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class _Call:
 
 
 class AcpTranscript:
-    """Turns a session's updates into entries."""
+    """Converts an agent session's messages and tool calls into transcript entries."""
 
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
@@ -65,7 +65,7 @@ class AcpTranscript:
             self._update_call(update)
 
     def request(self, tool_call: Any) -> None:
-        """Record the call for which the agent asks permission."""
+        """Record the tool call for which the agent is asking permission."""
         self._record_call(self._merged(tool_call))
 
     def decision(self, tool_call: Any, decision: str) -> None:
@@ -74,13 +74,13 @@ class AcpTranscript:
         self._recorder.add("permission", decision, call.label)
 
     def end_text(self) -> None:
-        """Record the rest of the agent's current message."""
+        """End the agent's current message in the transcript, flushing any buffered text."""
         if self._text is not None:
             self._text.close()
             self._text = None
 
     def close(self) -> None:
-        """Record what is known about everything that has not ended."""
+        """Flush the agent's current message and any unfinished tool calls to the transcript."""
         self.end_text()
         for call in self._calls.values():
             self._record_call(call)
@@ -116,7 +116,10 @@ class AcpTranscript:
             self._end_call(self._calls.pop(update.tool_call_id), update)
 
     def _record_call(self, call: _Call) -> None:
-        """Record a call once. Programs send its arguments piece by piece, so this is delayed."""
+        """Add a tool call to the transcript, unless it was already added.
+
+        Agent programs send a call's arguments in pieces, so call this only once they are complete.
+        """
         if call.is_recorded:
             return
         self.end_text()
@@ -156,7 +159,7 @@ class AcpTranscript:
 
 
 def _result(update: Any) -> str:
-    """Return the result in a call's last update, without the code fence that is meant for an editor."""
+    """Return the result text from a tool call's final `update`, without a surrounding Markdown fence."""
     texts = [getattr(part.content, "text", "") for part in update.content or () if part.type == "content"]
     text = "\n".join(fenced[2] if (fenced := _FENCED.fullmatch(text)) else text for text in texts)
     match update.raw_output:

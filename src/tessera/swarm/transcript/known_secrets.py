@@ -1,4 +1,4 @@
-"""Collect the values that must not reach the store: from variables, `.env` files and programs' logins."""
+"""Find the secrets to redact from transcripts, in variables, `.env` files and agents' login files."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ _ASSIGNMENT: Final = re.compile(
 
 
 def of_worker(spec: WorkerSpec, store_env: Mapping[str, str] | None = None) -> Iterator[str]:
-    """Yield the secrets that a worker's commands can come across. Call it for each task: logins change."""
+    """Yield the secret values that a worker's commands could see, so that they can be redacted.
+
+    Call this again for each task, because agent programs refresh their login tokens.
+    """
     env = {**os.environ, **(store_env or {})}
     yield from in_variables(env)
     env |= {name: environment.expand(value, env) for name, value in spec.workspace.env.items()}
@@ -49,7 +52,10 @@ def of_worker(spec: WorkerSpec, store_env: Mapping[str, str] | None = None) -> I
 
 
 def in_env_files(root: Path, names: Iterable[str]) -> Iterator[str]:
-    """Yield the values in those of the named files that are `.env` files, except for ordinary settings."""
+    """Yield the possibly secret values in the `.env` files among `names`, which are relative to `root`.
+
+    Other files, samples such as `.env.example`, and harmless values such as `us-east-1` are skipped.
+    """
     for name in names:
         base = os.path.basename(name)
         if not _ENV_FILE.fullmatch(base) or _SAMPLE_FILE.search(base) or not os.path.isfile(root / name):
@@ -73,7 +79,10 @@ def _in_settings(settings: Mapping[str, object]) -> Iterator[str]:
 
 
 def _is_ordinary(name: str, value: str) -> bool:
-    """Return True for a setting such as `us-east-1`, whose removal would damage commit messages."""
+    """Return True if a `.env` value looks harmless, such as `us-east-1`, and should not be redacted.
+
+    Redacting common words would garble transcripts and commit messages.
+    """
     if name.upper().endswith(("NAME", "TITLE")):  # elsewhere, words with spaces may be a passphrase
         value = value.replace(" ", "-")
     words = filter(None, _BETWEEN_WORDS.split(value))

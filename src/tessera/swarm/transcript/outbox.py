@@ -1,4 +1,4 @@
-"""The entries of one attempt that are waiting to be stored."""
+"""Buffer the transcript entries of an attempt until they are sent to the store."""
 
 from __future__ import annotations
 
@@ -21,10 +21,17 @@ log = logger("tessera.worker")
 
 
 class Outbox:
-    """Sends entries in order and exactly once. Like the store, it keeps only the beginning and the end."""
+    """Sends transcript entries to the store in order, without duplicates.
+
+    If too many entries are waiting, those in the middle are dropped. The store also keeps only the beginning
+    and the end of a long transcript.
+    """
 
     def __init__(self, append: Append) -> None:
-        """`append` receives the number of a batch's first entry, and the batch."""
+        """Create an outbox that stores each batch of entries by calling `append(first, entries)`.
+
+        `first` is the sequence number of the batch's first entry, starting at 1.
+        """
         self._append = append
         self._lock = threading.Lock()
         self._sending = threading.Lock()
@@ -51,7 +58,7 @@ class Outbox:
                 self._tail[0] = structs.replace(self._tail[0], omitted_bytes=omitted)
 
     def send(self) -> bool:
-        """Store the waiting entries. Return False if the store is unavailable and some still wait."""
+        """Send the buffered entries. Return False if the store is unavailable and some remain unsent."""
         with self._sending:
             while not self._is_rejected and (batch := self._batch or self._next_batch()):
                 self._batch = batch

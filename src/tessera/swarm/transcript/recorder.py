@@ -21,7 +21,9 @@ FLUSH_SECONDS: Final = 10.0  # how long an unavailable store may delay the end o
 
 
 class Recorder:
-    """Redacts entries and stores them about once a second. It is safe to use from several threads.
+    """Records a transcript: redacts secrets from entries and stores them about once a second.
+
+    It is safe to use from several threads.
 
     Only `flush` and `close` wait for the store, and no method raises the store's errors.
 
@@ -30,7 +32,10 @@ class Recorder:
     """
 
     def __init__(self, append: Append | None, secrets: Iterable[str] = ()) -> None:
-        """`append` stores a batch under the lease. Without it, nothing is recorded."""
+        """Create a recorder that redacts `secrets` and stores batches of entries by calling `append`.
+
+        If `append` is None, nothing is recorded.
+        """
         self.redactor = Redactor(secrets)
         self._outboxes = [] if append is None else [Outbox(append)]
         self._lock = threading.RLock()
@@ -42,11 +47,14 @@ class Recorder:
             self._thread.start()
 
     def redact(self, text: str) -> str:
-        """Return a text without secrets."""
+        """Return `text` with its secrets redacted."""
         return self.redactor.redact(text)
 
     def add(self, kind: EntryKind, text: str, label: str = "") -> None:
-        """Record a complete text. A long one keeps its beginning and its end."""
+        """Add `text` to the transcript as an entry of the given `kind`.
+
+        A long text is truncated in the middle.
+        """
         with self.stream(kind, label) as stream:
             stream.write(text)
 
@@ -59,7 +67,10 @@ class Recorder:
         self._put(NewTranscriptEntry("exit", text, self._label(label), code))
 
     def stream(self, kind: EntryKind, label: str = "", file: IO[Any] | None = None) -> Stream:
-        """Begin a text that arrives in chunks, or that processes write to `file`. Close it when it ends."""
+        """Return a `Stream` for recording text that arrives in chunks. Close the stream when the text ends.
+
+        If `file` is given, the stream records whatever is appended to that file.
+        """
         stream = Stream(self, NewTranscriptEntry(kind, "", self._label(label)), file)
         with self._lock:
             self._streams[stream] = None
@@ -67,7 +78,7 @@ class Recorder:
 
     @contextmanager
     def copied_to(self, others: Iterable[Recorder]) -> Iterator[None]:
-        """Also record this recorder's entries in other transcripts, during the block."""
+        """Context manager that also copies this recorder's new entries to the transcripts of `others`."""
         own = self._outboxes
         self._outboxes = own + [outbox for other in others for outbox in other._outboxes[:1]]
         try:
@@ -129,7 +140,7 @@ class Stream:
             self._buffer.write(text)
 
     def close(self) -> None:
-        """Record the rest of the text."""
+        """Record any buffered text and end the stream."""
         with self._recorder._lock:
             if self in self._recorder._streams:
                 del self._recorder._streams[self]

@@ -1,6 +1,6 @@
-"""Find the recorder of the attempt that the calling code belongs to.
+"""Find the transcript recorder of the task attempt that is currently running.
 
-The recorder is in a context variable, so it follows an attempt into `asyncio.to_thread` and into its tasks.
+The recorder is kept in a context variable, so asyncio tasks and `asyncio.to_thread` calls inherit it.
 """
 
 from __future__ import annotations
@@ -20,18 +20,25 @@ _by_attempt: Final[WeakKeyDictionary[Context, Recorder]] = WeakKeyDictionary()
 
 
 def current() -> Recorder:
-    """Return the calling attempt's recorder. Outside an attempt, return one that records nothing."""
+    """Return the current attempt's transcript recorder, or a no-op recorder outside an attempt."""
     return _current.get() or Recorder(None)
 
 
 def of(context: Context) -> Recorder:
-    """Return an attempt's recorder, for code that runs in another thread."""
+    """Return the transcript recorder of the attempt that `context` belongs to.
+
+    Use this instead of `current` in threads that did not inherit the attempt's context variables.
+    """
     return _by_attempt.get(context) or Recorder(None)
 
 
 @contextmanager
 def attempt(context: Context, secrets: Iterable[str]) -> Iterator[Recorder]:
-    """Record an attempt during the block. A coroutine should run `finish` in a thread before it leaves."""
+    """Context manager that records the transcript of a task attempt.
+
+    Leaving the `with` block waits for the store. To avoid blocking the event loop, async code should first
+    run `finish` in a thread.
+    """
     recorder = _by_attempt[context] = Recorder(context.append_transcript, secrets)
     token = _current.set(recorder)
     try:
@@ -49,7 +56,7 @@ def finish(context: Context) -> None:
 
 @contextmanager
 def shared_by(contexts: Sequence[Context]) -> Iterator[None]:
-    """Record the block in the transcripts of these attempts, instead of the calling attempt's."""
+    """Context manager that sends transcript entries to all `contexts`, not to the current attempt."""
     first, *others = map(of, contexts)
     token = _current.set(first)
     try:

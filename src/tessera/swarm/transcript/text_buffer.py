@@ -1,7 +1,8 @@
-"""Turn text that arrives in chunks into redacted pieces of limited size.
+"""Redact secrets from text that arrives in chunks, and truncate long text in the middle.
 
-A secret can be split between two chunks, or cut where text is omitted. So an incomplete line is held back,
-and a margin beyond each cut is searched for secrets before it is dropped.
+A secret could be split between two chunks, so an incomplete line is held back until the rest arrives.
+Truncation could also cut a secret in two, so the search for secrets extends a little into the part that is
+dropped.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ class Piece(NamedTuple):
 
 
 class TextBuffer:
-    """Holds the beginning and the end of what was written since the last `take`."""
+    """Buffers text for redaction. If too much is written between calls of `take`, the middle is dropped."""
 
     def __init__(self, redactor: Redactor) -> None:
         self._redactor = redactor
@@ -44,14 +45,18 @@ class TextBuffer:
             self._text = tail
 
     def skip(self, size: int) -> None:
-        """Record that `size` bytes are missing before the next text."""
+        """Record that `size` bytes were omitted before the next `write`."""
         if self._head is None:
             self._head, self._text = self._text[:WINDOW_CHARS], self._text[WINDOW_CHARS:]
         self._gap_bytes += size + size_of(self._text)
         self._text = ""
 
     def take(self, *, is_final: bool) -> list[Piece]:
-        """Return the text that is safe to store. With `is_final`, nothing is held back."""
+        """Remove and return the buffered text, with secrets redacted.
+
+        An incomplete last line stays in the buffer, because it may hold the start of a secret. If `is_final`
+        is True, everything is returned.
+        """
         pieces, omitted = [], 0
         text, start = self._taken + _plain(self._text), len(self._taken)
         if self._head is not None:
@@ -75,7 +80,7 @@ class TextBuffer:
 
 
 class FileReader:
-    """Reads what processes add to an open file, without moving the offset that they share."""
+    """Reads the text that other processes append to an open file, without moving its shared offset."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -83,7 +88,7 @@ class FileReader:
         self._decoder = getincrementaldecoder("utf-8")(errors="replace")
 
     def read_into(self, buffer: TextBuffer) -> None:
-        """Write the new text to a buffer. The middle of a large amount is not even read."""
+        """Copy the text appended since the last call to `buffer`. If there is a lot, skip its middle."""
         size = os.fstat(self._descriptor).st_size
         self._offset = min(self._offset, size)  # `> /dev/stdout` truncates the file
         if size - self._offset > 2 * WINDOW_CHARS:
@@ -99,12 +104,15 @@ class FileReader:
 
 
 def size_of(text: str) -> int:
-    """Return a text's size in UTF-8."""
+    """Return the size of `text` in bytes, when encoded as UTF-8."""
     return len(text) if text.isascii() else len(text.encode(errors="replace"))
 
 
 def _plain(text: str) -> str:
-    """Remove what could hide a secret from the search, or cannot be stored."""
+    """Remove terminal escape sequences, NUL characters and invalid Unicode from `text`.
+
+    An escape sequence in the middle of a secret would defeat redaction. The others cannot be stored.
+    """
     return strip_escapes(text).replace("\0", "").encode(errors="replace").decode()
 
 

@@ -19,7 +19,10 @@ def command_in(arguments: Any) -> str | None:
 
 
 def described(name: str, arguments: Any) -> str:
-    """Return a tool's name and its arguments. A text of several lines, such as a new file, keeps them."""
+    """Format a tool call as text: the tool's name, then a `key: value` line for each argument.
+
+    A multi-line value, such as a file's content, starts on its own line.
+    """
     if not isinstance(arguments, Mapping):
         return f"{name}\n{text_of(arguments)}".rstrip()
     lines = [name]
@@ -30,7 +33,11 @@ def described(name: str, arguments: Any) -> str:
 
 
 def text_of(value: Any) -> str:
-    """Return an argument or a result as text. Of content blocks, only the text is kept."""
+    """Convert a tool call's argument or result to text.
+
+    Content blocks are reduced to their text, or to a placeholder such as `[image]`. Other structured values
+    become JSON.
+    """
     match value:
         case None:
             return ""

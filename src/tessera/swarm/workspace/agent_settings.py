@@ -1,7 +1,8 @@
-"""Give agents in a worktree the personal settings and the trust that they have in the user's checkout.
+"""Carry the user's Claude Code and Codex settings over from their checkout to agents' worktrees.
 
-Agent programs find these through a directory's parents and through its git repository. A worktree of the
-private clone shares neither with the checkout. The user's own files are only read.
+This covers personal settings and the user's answer to the "trust this directory?" dialog. Agent programs look
+these up by parent directory and by git repository. A worktree is in another directory and belongs to
+Tessera's private clone, so it would not get them. The user's own files are never modified.
 """
 
 from __future__ import annotations
@@ -33,9 +34,10 @@ _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared
 
 
 def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[str]:
-    """Return the arguments that apply the user's trust decision for the checkout to one run in a worktree.
+    """Return the arguments that make an agent program trust `worktree` as much as the user's checkout.
 
-    Claude Code has no such option, so it asks once for each worktree.
+    They reuse the user's answer to Codex's trust dialog. Claude Code has no such option, so it asks once for
+    each worktree.
     """
     level = _codex_trust_level(checkout) if program == CODEX.name else None
     if level is None:
@@ -45,9 +47,10 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
 
 
 def copy(repository: Repository, worktree: Worktree) -> None:
-    """Make the Claude Code settings that git does not track apply in a worktree, without being committed.
+    """Copy the user's untracked Claude Code settings into a worktree, and keep them out of commits.
 
-    Instructions and MCP servers go into the state directory, which is a parent of every worktree.
+    `CLAUDE.md` and `.mcp.json` are written to Tessera's state directory instead. That is a parent of every
+    worktree, so Claude Code finds them there.
     """
     checkout, state = repository.checkout, repository.clone.state
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
@@ -75,7 +78,7 @@ def copy(repository: Repository, worktree: Worktree) -> None:
 
 
 def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
-    """Yield the files of subagents, commands and skills that git does not track."""
+    """Yield the checkout's untracked files for Claude Code subagents, commands and skills."""
     for entry in checkout.git.fields("ls-files", "--others", "-z", "--", *_EXTENSIONS):
         if (checkout.root / entry).is_file():
             yield entry
@@ -87,7 +90,11 @@ def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
 
 
 def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any]:
-    """Return the checkout's local settings, plus what the user has approved for the checkout elsewhere."""
+    """Return the content for a worktree's `.claude/settings.local.json`.
+
+    It combines the checkout's own file with the user's MCP server approvals from `~/.claude.json`. If the
+    user trusts the checkout, the permissions that `.claude/settings.json` grants are added too.
+    """
     settings = _read_json(_main_checkout(checkout) / _LOCAL_SETTINGS)
     project = _claude_project(checkout)
     _extend(settings, "enabledMcpjsonServers", own_servers)
@@ -104,7 +111,11 @@ def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any
 
 
 def _instructions(root: Path, state: Path, tracked: set[str]) -> Iterator[bytes]:
-    """Yield the instruction files that apply in the checkout but not in a worktree, outermost first."""
+    """Yield the content of the `CLAUDE.md` files that a worktree would otherwise miss.
+
+    These are the untracked ones in the checkout `root` and those in its parent directories, topmost directory
+    first.
+    """
     for directory in (*reversed(root.parents), root):
         if state.is_relative_to(directory) or directory == Path.home():
             continue
@@ -139,7 +150,10 @@ def _project_entry(config: dict[str, Any], checkout: Checkout) -> dict[str, Any]
 
 
 def _main_checkout(checkout: Checkout) -> Path:
-    """Return the repository's main working tree, under which programs store settings for all of them."""
+    """Return the repository's main working tree, even if `checkout` is a linked git worktree.
+
+    Agent programs store a repository's settings under that path.
+    """
     return checkout.common_dir.parent if checkout.common_dir.name == ".git" else checkout.root
 
 
@@ -154,7 +168,7 @@ def _extend(document: dict[str, Any], key: str, items: object) -> None:
 
 
 def _read(file: Path) -> bytes:
-    """Return a file's content, or nothing if it is missing or unreadable."""
+    """Return a file's content, or empty bytes if it is missing or unreadable."""
     try:
         return file.read_bytes() if file.is_file() else b""
     except OSError:
@@ -175,7 +189,10 @@ def _json(document: dict[str, Any]) -> bytes:
 
 
 def _replace(file: Path, content: bytes) -> None:
-    """Write a file that only the user can read, since it may hold API keys. Remove it if it is empty."""
+    """Write `content` to `file`, or delete the file if `content` is empty.
+
+    Only the user can read the file, because it may hold API keys.
+    """
     if not content:
         file.unlink(missing_ok=True)
     elif content != _read(file):  # running sandboxes lose access to a file that is replaced

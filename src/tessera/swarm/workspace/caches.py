@@ -1,4 +1,7 @@
-"""Named directories that all worktrees of a repository share, and that outlive them."""
+"""Caches: named directories, such as a build cache, that all worktrees of a repository share.
+
+A cache persists after the worktrees are removed.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +25,10 @@ def directories(state: Path, names: Iterable[str]) -> list[Path]:
 
 
 def link(state: Path, caches: Mapping[str, str], worktree: Path) -> list[str]:
-    """Create the caches and link them into a worktree. Return the paths that are now links to a cache.
+    """Create the shared cache directories, and link them into `worktree`. Return the links' paths.
 
-    `caches` maps names to paths in the worktree. A path that is already taken is left as it is.
+    `caches` maps each cache's name to a path in the worktree. A file that already exists at that path is not
+    replaced.
     """
     linked = []
     for name, relative in caches.items():

@@ -1,7 +1,8 @@
 """Make Python import a project from a worktree although it is installed with `pip install -e`.
 
-An editable install points at the user's checkout. Tests in a worktree would import the checkout's code, and
-pass whatever the branch has broken. The remedy is to put the worktree's directories first on `PYTHONPATH`.
+An editable install points at the user's checkout. Tests in a worktree would import the checkout's code, so
+they would pass even if the branch were broken. To prevent that, the worktree's source directories are put
+first on `PYTHONPATH`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ def environment(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dic
 
 
 def sources(root: Path, prefix: Path) -> list[Path]:
-    """Return the directories, relative to `root`, from which the Python installed at `prefix` imports."""
+    """Return the directories in `root` that have editable installs in the Python environment `prefix`.
+
+    The paths are relative to `root`.
+    """
     return [
         directory.relative_to(root)
         for packages in map(Path.resolve, prefix.glob("lib/python*/site-packages"))

@@ -1,4 +1,8 @@
-"""Build the environment for a worktree's commands, so that nothing in it leads back to the checkout."""
+"""Build the environment variables for a worktree's commands.
+
+Variables that point into the user's checkout are removed or redirected, so that commands use the worktree's
+files.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +30,9 @@ _REFERENCE: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(?::-([^
 def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
     """Return this process's environment, adjusted for a worktree of the checkout at `root`.
 
-    With a setup command, the worktree has its own dependencies, so the checkout's are hidden. Without one,
-    commands depend on the tools that are installed in the checkout.
+    If `has_setup` is True, a setup command installs the worktree's own dependencies. The user's virtual
+    environment is then deactivated, and paths into the checkout are redirected to the worktree. Otherwise
+    these are kept, because commands need the tools installed in the checkout.
     """
     env = {name: value for name, value in os.environ.items() if not _GIT_LOCATIONS.fullmatch(name)}
     if has_setup:
@@ -47,7 +52,10 @@ def expand(value: str, env: Mapping[str, str]) -> str:
 
 
 def _deactivate_python(env: dict[str, str], root: Path) -> None:
-    """Keep installers, which write to the activated Python environment, out of the user's own."""
+    """Deactivate the user's Python environment in `env`, so that `pip install` cannot modify it.
+
+    A conda environment is deactivated only if it is inside the checkout or has the project installed.
+    """
     for variable in ("VIRTUAL_ENV", "CONDA_PREFIX"):
         if not env.get(variable):
             continue

@@ -1,7 +1,8 @@
 """Copy selected ignored files, such as `.env`, from the user's checkout to a worktree.
 
 `.worktreeinclude` and the `copy` setting select files with gitignore patterns. An ignored directory is
-searched only if a pattern names it, so `.env` neither scans `node_modules` nor copies files out of it.
+searched only if a pattern names that directory. For example, the pattern `.env` does not match files inside
+`node_modules`.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ _NEVER_COPIED: Final = frozenset({".git", CONTROL_DIRECTORY})
 def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> None:
     """Copy the files that `.worktreeinclude` and `patterns` select, and make the worktree ignore them.
 
-    A file that the worktree tracks is never replaced, and an earlier copy only by a newer file.
+    Files that git tracks in the worktree are never overwritten. A previously copied file is overwritten only
+    if the original is newer.
     """
     file = checkout.root / FILE
     lines = os.fsdecode(file.read_bytes()).removeprefix("\ufeff").splitlines() if file.is_file() else []
@@ -56,7 +58,7 @@ def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> Non
 
 
 def make_parents(worktree: Path, name: str) -> bool:
-    """Create the directories above a path in a worktree. Return False if a link or a file is in the way.
+    """Create the parent directories of `name` in a worktree. Return False if one is a link or a file.
 
     A branch can contain symbolic links to anywhere, so nothing may be written through one.
     """
@@ -70,7 +72,10 @@ def make_parents(worktree: Path, name: str) -> bool:
 
 
 def _private_paths(root: Path) -> tuple[str, ...]:
-    """Return the prefixes of the paths of the store, its key and the state directory within the checkout."""
+    """Return the path prefixes in the checkout that must never be copied to a worktree.
+
+    They cover the store, the API key file and Tessera's state directory.
+    """
     configured = filter(None, map(os.environ.get, ("TESSERA_STORE", "TESSERA_KEY_FILE")))
     opened = open_stores()
     paths = [root / DEFAULT_STORE, state_home(), *(Path(path).resolve() for path in (*configured, *opened))]
@@ -78,7 +83,11 @@ def _private_paths(root: Path) -> tuple[str, ...]:
 
 
 def _select(checkout: Checkout, patterns: list[str], private: tuple[str, ...]) -> dict[str, str]:
-    """Map each selected file to the entry, a file or a directory, through which the checkout ignores it."""
+    """Return the checkout's ignored files that match `patterns`.
+
+    Each file maps to the path that git reports as ignored: either the file itself or a directory that
+    contains it.
+    """
     # Unlike `ls-files`, this lists a directory only if an ignore rule matches the directory itself.
     status = checkout.git.fields(
         *("status", "--porcelain", "-z", "--ignored=matching", "--untracked-files=normal"),
@@ -115,7 +124,7 @@ class _Matcher:
         self._git = Git(directory / ".git", directory, checkout.git.env)
 
     def filter(self, names: Collection[str]) -> list[str]:
-        """Return the paths that match. The path of a directory ends with a slash."""
+        """Return the `names` that match the patterns. Directory names must end with a slash."""
         found = self._git.fields(
             *("-c", f"core.excludesFile={os.devnull}", "check-ignore", "--no-index", "-z", "--stdin"),
             stdin=b"".join(os.fsencode(f"./{name}\0") for name in names),  # a leading colon would be syntax
@@ -145,7 +154,10 @@ def _is_private(root: Path, name: str, private: tuple[str, ...]) -> bool:
 
 
 def _copy_file(root: Path, worktree: Worktree, name: str, private: tuple[str, ...]) -> None:
-    """Copy a file or a link atomically, unless the worktree has a directory or a file as new at its path."""
+    """Copy the file or symbolic link `name` from the checkout `root` to the worktree, atomically.
+
+    Do nothing if the destination is a directory, or is at least as recent as the source.
+    """
     source, destination = root / name, worktree.path / name
     if existing := untrusted_files.status(worktree.path, name):
         original = source.stat() if source.exists() else source.lstat()

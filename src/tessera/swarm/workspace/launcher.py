@@ -64,7 +64,7 @@ class CommandResult:
 class Launcher:
     """Runs commands in one worktree, with the environment that the `[workspace]` section describes.
 
-    Every process is described by `command`, so a subclass can confine all of them by overriding that method.
+    All processes are started through the `command` method, so a subclass can sandbox them by overriding it.
     """
 
     def __init__(self, repository: Repository, settings: Workspace, worktree: Worktree) -> None:
@@ -84,11 +84,17 @@ class Launcher:
         return self.without_tokens({**env, **extra})
 
     def without_tokens(self, env: Mapping[str, str]) -> dict[str, str]:
-        """Return an environment without the forge's token. No setting can pass that to a command."""
+        """Return `env` without the access token of the forge (such as GitHub).
+
+        Commands never receive that token, whatever the settings say.
+        """
         return self._repository.without_tokens(env)
 
     def command(self, argv: Sequence[str], env: Mapping[str, str] = NO_VARIABLES) -> Command:
-        """Return what to execute in the worktree in order to run `argv` with the additional variables."""
+        """Return the command line and full environment for running `argv` in the worktree.
+
+        `env` holds additional variables.
+        """
         complete = self.environment(env)
         program, *arguments = argv
         if os.sep not in program and shutil.which(program, path=self._search_path(complete)) is None:
@@ -192,7 +198,10 @@ class Launcher:
         return dict(env)
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Return the servers among the processes that a command has left running."""
+        """Return which leftover processes (`PID:START` strings) count as the command's background servers.
+
+        By default all of them count. Subclasses can exclude their own helper processes.
+        """
         return tuple(identities)
 
     def _search_path(self, env: Mapping[str, str]) -> str:
@@ -212,7 +221,10 @@ def _wait(process: ChildProcess, timeout: float, should_stop: Callable[[], bool]
 
 
 def _reap_after_group(process: ChildProcess) -> None:
-    """Reap a process once its group is empty. Until then, the group is killed if this process exits."""
+    """Wait until the process group of `process` is empty, then reap `process`.
+
+    Until it is reaped, the whole group is killed if the Tessera process exits.
+    """
     while members := strays.in_group(process.pid):
         while any(map(strays.is_alive, members)):
             real_runtime().sleep(SERVER_POLL_SECONDS)
@@ -220,7 +232,10 @@ def _reap_after_group(process: ChildProcess) -> None:
 
 
 def _tail(output: IO[bytes]) -> str:
-    """Read the end of a file, without secrets. The offset, which background processes may share, stays."""
+    """Return the end of the `output` file, with secrets redacted.
+
+    The file offset is not changed, because background processes may still be writing to the file.
+    """
     start = max(0, os.fstat(output.fileno()).st_size - OUTPUT_BYTES_MAX)
     before = min(start, MARGIN_CHARS)  # a secret may begin there
     data = os.pread(output.fileno(), before + OUTPUT_BYTES_MAX, start - before)

@@ -1,7 +1,8 @@
 """Lease a block of TCP ports to each worktree, so that concurrent servers and tests do not collide.
 
-A lease is a file in the worktree's git directory, so it ends with the worktree even after a crash. A
-directory that all repositories share has a symbolic link to each lease.
+Each port lease is a file in the worktree's git directory, so it disappears with the worktree even after a
+crash. To find the ports that other repositories have leased, Tessera keeps a symbolic link to every lease
+file in one shared directory.
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ _ADDRESSES: Final = (
 
 
 def lease(worktree: Worktree, count: int) -> None:
-    """Lease `count` consecutive free ports, unless the worktree has them. Raise `OSError` on failure."""
+    """Reserve `count` consecutive free TCP ports for a worktree. Raise `OSError` on failure.
+
+    Do nothing if the worktree already has exactly that many ports reserved.
+    """
     if len(_read(worktree.git_dir / _LEASE)) == count:
         return
     release(worktree)
@@ -45,7 +49,7 @@ def lease(worktree: Worktree, count: int) -> None:
 
 
 def release(worktree: Worktree) -> None:
-    """End a worktree's lease, if it has one."""
+    """Free the TCP ports that are reserved for a worktree, if any."""
     (worktree.git_dir / _LEASE).unlink(missing_ok=True)
 
 
@@ -65,7 +69,10 @@ def _read(file: Path) -> range:
 
 
 def _leased(directory: Path) -> set[int]:
-    """Return all leased ports, and delete the links to leases that have ended."""
+    """Return all reserved ports, by reading the links to lease files in `directory`.
+
+    Stale links are deleted.
+    """
     ports: set[int] = set()
     for link in directory.iterdir():
         if (block := _read(link)) and link.name == str(block.start):
@@ -78,7 +85,8 @@ def _leased(directory: Path) -> set[int]:
 def _free_block(count: int, leased: set[int], seed: int) -> range:
     """Return a block of ports that are neither leased nor in use.
 
-    The search starts at a place that depends on `seed`, because other users' leases are not visible.
+    Other users' leases are not visible, so `seed` varies where the search starts. That makes it unlikely that
+    two users pick the same block.
     """
     usable = _usable_ports()
     starts = range(usable.start, usable.stop - count + 1, count)
@@ -94,7 +102,10 @@ def _free_block(count: int, leased: set[int], seed: int) -> range:
 
 
 def _usable_ports() -> range:
-    """Return the part of `PORTS` below this system's ephemeral ports, or all if they leave too little."""
+    """Return the range of ports to lease from: `PORTS`, cut off where the ephemeral ports begin.
+
+    If that would leave less than a quarter of `PORTS`, return all of `PORTS`.
+    """
     below = range(PORTS.start, min(PORTS.stop, _read(_EPHEMERAL_RANGE).start))
     return below if len(below) >= len(PORTS) // 4 else PORTS
 

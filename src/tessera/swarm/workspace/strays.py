@@ -1,7 +1,10 @@
 """Find and terminate the processes that commands in a worktree have left running.
 
-A daemon leaves its process group but keeps its environment, so processes are identified by environment
+A daemon leaves its process group but keeps its environment. Processes are therefore found by environment
 variables that every command in a worktree inherits.
+
+A process's "identity" is the string `PID:START`. The start time distinguishes it from a later process with
+the same id.
 """
 
 from __future__ import annotations
@@ -28,12 +31,12 @@ _SIGNALS: Final = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)  # repeated f
 
 
 def owner() -> str:
-    """Return this process's identity: its id and start time, which no later process shares."""
+    """Return this process's identity, `PID:START`. The start time keeps it unique if the id is reused."""
     return identity_of(os.getpid())
 
 
 def is_alive(identity: str) -> bool:
-    """Return True if the process with this identity is still running."""
+    """Return True if the process with this identity (`PID:START`) is still running."""
     pid, _, start_time = identity.partition(":")
     return pid.isdigit() and started(int(pid)) == start_time
 
@@ -44,12 +47,16 @@ def marks(worktree: Path | str) -> dict[str, str]:
 
 
 def in_scope(worktree: Path, scope: str) -> list[str]:
-    """Return the identities of a worktree's running processes that have this `SCOPE`."""
+    """Return a worktree's running processes that are tagged with `scope`, as `PID:START` strings.
+
+    The tag is the environment variable `TESSERA_WORKTREE_SCOPE`. It identifies one run of a command, or the
+    setup command's servers.
+    """
     return _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) == scope)
 
 
 def in_group(group: int) -> list[str]:
-    """Return the identities of the running processes in a process group."""
+    """Return the running processes in a process group, as `PID:START` strings."""
     found = []
     for pid in psutil.pids():
         with suppress(OSError):
@@ -59,12 +66,18 @@ def in_group(group: int) -> list[str]:
 
 
 def end_scope(worktree: Path, scope: str, also: Collection[str] = ()) -> None:
-    """Terminate a worktree's processes that have this `SCOPE`, and those with the identities in `also`."""
+    """Terminate a worktree's processes whose `TESSERA_WORKTREE_SCOPE` variable equals `scope`.
+
+    The processes in `also` (`PID:START` strings) are terminated too.
+    """
     _end(lambda: [*in_scope(worktree, scope), *filter(is_alive, also)])
 
 
 def detached_from(leader: int) -> set[str]:
-    """Return the identities of a session leader's descendants that have started sessions of their own."""
+    """Return the descendants of the session leader `leader` that have left its Unix session.
+
+    Each is returned as a `PID:START` string.
+    """
     found = set()
     with suppress(psutil.Error):
         for process in psutil.Process(leader).children(recursive=True):
@@ -75,19 +88,26 @@ def detached_from(leader: int) -> set[str]:
 
 
 def end_detached_from(leader: int, spared: Collection[str]) -> None:
-    """Terminate the processes that `detached_from` returns, except those with the identities in `spared`."""
+    """Terminate the descendants of the session leader `leader` that have left its Unix session.
+
+    The processes in `spared` (`PID:START` strings) are left running.
+    """
     _end(lambda: list(detached_from(leader).difference(spared)))
 
 
 def end_of_worktree(worktree: Path | str) -> None:
-    """Terminate all processes of a worktree except its servers, regardless of their owner."""
+    """Terminate a worktree's processes, whichever Tessera process started them.
+
+    Background servers that the setup command started are left running.
+    """
     _end(lambda: _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) != SERVERS))
 
 
 def end_of_dead_owners(directory: Path) -> int:
-    """Terminate the processes, including servers, whose owner has exited. Return how many there were.
+    """Terminate the worktree processes that were started by a Tessera process that has since exited.
 
-    Only worktrees below `directory` are considered.
+    Only worktrees below `directory` are considered. Servers started by the setup command are included. Return
+    the number of processes terminated.
     """
 
     def is_orphan(env: Mapping[str, str]) -> bool:
@@ -97,18 +117,24 @@ def end_of_dead_owners(directory: Path) -> int:
 
 
 def identity_of(pid: int) -> str:
-    """Return a process's id and start time."""
+    """Return a process's identity: its id and start time, as `PID:START`."""
     return f"{pid}:{started(pid)}"
 
 
 def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
-    """Return the identities of the running processes of any worktree whose environment matches."""
+    """Return the running worktree processes for which `matches(environment)` is True.
+
+    Each is returned as a `PID:START` string.
+    """
     found = (identity_of(pid) for pid, env in _environments() if WORKTREE in env and matches(env))
     return list(filter(is_alive, found))
 
 
 def _environments() -> Iterator[tuple[int, Mapping[str, str]]]:
-    """Yield the id and the environment of each of the user's other processes that may have `WORKTREE`."""
+    """Yield the id and environment of each of this user's processes that might belong to a worktree.
+
+    The current process is skipped.
+    """
     for pid in filter(_may_be_marked, psutil.pids()):
         with suppress(psutil.Error, OSError):  # the process has exited, or is not readable
             process = psutil.Process(pid)
@@ -117,7 +143,10 @@ def _environments() -> Iterator[tuple[int, Mapping[str, str]]]:
 
 
 def _may_be_marked(pid: int) -> bool:
-    """Return False if a process certainly lacks `WORKTREE`. This is much faster than psutil."""
+    """Return False if a process's environment definitely lacks the variable `TESSERA_WORKTREE`.
+
+    This is a quick filter, much faster than reading the environment with psutil.
+    """
     if not psutil.LINUX:
         return True
     try:
@@ -128,7 +157,10 @@ def _may_be_marked(pid: int) -> bool:
 
 
 def _end(find: Callable[[], list[str]]) -> int:
-    """Terminate the processes that `find` returns, and return their number. Never reap one."""
+    """Terminate the processes that `find` returns, with SIGTERM and then SIGKILL. Return their count.
+
+    The processes are not reaped, so that their parents can still collect the exit codes.
+    """
     ended: set[str] = set()
     for number in _SIGNALS:
         if not (running := {*find(), *filter(is_alive, ended)}):

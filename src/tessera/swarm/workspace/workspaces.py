@@ -1,4 +1,4 @@
-"""Prepare worktrees as the `[workspace]` section describes, and release what the preparation acquired.
+"""Set up worktrees as the `[workspace]` section of `swarm.toml` describes, and tear them down.
 
 Progress is recorded in each worktree's git directory, so that any process can continue after a crash.
 """
@@ -39,7 +39,7 @@ class SetupFailed(Exception):
 
 
 class _Preparation(msgspec.Struct, frozen=True):
-    """The record of a worktree's preparation."""
+    """The saved state of a worktree's setup, used to decide whether to repeat it or run teardown."""
 
     owner: str  # the identity of the process that ran setup
     env: dict[str, str]
@@ -49,7 +49,7 @@ class _Preparation(msgspec.Struct, frozen=True):
 
 
 class Workspaces:
-    """Prepares and releases the worktrees of one repository."""
+    """Sets up and tears down the worktrees of one repository."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class Workspaces:
         say: Callable[[str], object],
         sandbox: Sandbox | None = None,
     ) -> None:
-        """`say` receives warnings for the user. With a `sandbox`, every command runs in it."""
+        """Create the manager. `say` prints warnings. If `sandbox` is given, every command runs in it."""
         self.settings = settings
         self.sandbox = sandbox
         self.repository = repository
@@ -74,9 +74,10 @@ class Workspaces:
         sandbox: config.Sandbox | None,
         say: Callable[[str], object],
     ) -> Workspaces:
-        """Use the requested sandbox or, if `sandbox` is None, the one that the repository last used.
+        """Return a `Workspaces` whose commands run with the given `sandbox` settings.
 
-        Raise `SandboxUnavailable` if this machine cannot enforce it.
+        If `sandbox` is None, use the settings that the repository last used. Raise `SandboxUnavailable` if
+        this machine cannot enforce them.
         """
         workspaces = cls(repository, settings, say, Sandbox.open(sandbox, say))
         if sandbox is None:
@@ -87,7 +88,11 @@ class Workspaces:
         return workspaces
 
     def adopt_sandbox(self) -> None:
-        """If no sandbox was specified, use one that another worker has turned on, as in `open`."""
+        """Turn the sandbox on if the repository's saved settings now require it.
+
+        Another Tessera process may have enabled the sandbox since `open` was called. This does nothing if
+        `open` was given explicit sandbox settings.
+        """
         if self._follows_repository and self.sandbox is None:
             self.sandbox = Sandbox.open(choice.last_used(self.repository.clone.state), self._say)
             if self.sandbox is not None:
@@ -99,7 +104,10 @@ class Workspaces:
         return None if self.sandbox is None else self.sandbox.settings
 
     def launcher(self, worktree: Worktree, access: Access = NO_ACCESS) -> Launcher:
-        """Return a launcher for a worktree's commands. In a sandbox, they also get `access`."""
+        """Return a launcher for a worktree's commands.
+
+        In a sandbox, the commands can also use the files, variables and hosts listed in `access`.
+        """
         if self.sandbox is None:
             return Launcher(self.repository, self.settings, worktree)
         return SandboxLauncher(self.repository, self.settings, worktree, self.sandbox, access)
@@ -112,12 +120,13 @@ class Workspaces:
         should_stop: Callable[[], bool] = never,
         again: bool = False,
     ) -> None:
-        """Lease ports, link caches, copy ignored files and run the setup command, with `env` added.
+        """Set up a worktree: reserve ports, link caches, copy ignored files and run the setup command.
 
-        What this generates is kept out of commits. Uncommitted work that is already there is not.
+        The setup command gets the additional variables in `env`. Files that setup creates are kept out of
+        commits, but existing uncommitted changes can still be committed.
 
-        A prepared worktree is left as it is, unless `again` is true, the settings have changed, or its
-        servers have stopped. Teardown runs before setup is repeated.
+        A worktree that is already set up is left alone, unless `again` is true, the settings have changed, or
+        a server that the setup command started has stopped. Teardown runs before setup is repeated.
 
         Raises:
             SetupFailed: A step failed. Call `prepare` again, `release` or `remove`.
@@ -155,12 +164,12 @@ class Workspaces:
         self.repository.worktrees.remove(worktree, message, lambda: self.release(worktree))
 
     def _learn_secrets(self, worktree: Worktree) -> None:
-        """Keep the values in the copied `.env` files out of the transcript."""
+        """Register the values in the worktree's copied `.env` files for redaction from the transcript."""
         found = known_secrets.in_env_files(self.repository.root, worktree.copied_files())
         recording.current().redactor.add(found)
 
     def _is_current(self, preparation: _Preparation) -> bool:
-        """Return True if setup succeeded with the current settings, and what it started is still there."""
+        """Return True if setup succeeded with the current settings and its servers are still running."""
         if (preparation.settings, preparation.sandbox) != (self._digest, self.sandbox_settings):
             return False
         if preparation.servers:  # they end with their owner, so those of another process are not reliable
@@ -195,7 +204,10 @@ class Workspaces:
         _write(worktree, msgspec.structs.replace(record, settings=self._digest))
 
     def _tear_down(self, worktree: Worktree) -> None:
-        """Run the teardown command and stop the servers, if setup has started since the last teardown."""
+        """Run the teardown command and stop the servers that setup started.
+
+        Do nothing if setup has not run since the last teardown.
+        """
         preparation = _read(worktree)
         if preparation is None:
             return
@@ -228,7 +240,7 @@ class Workspaces:
             self._say(confined._failure("teardown", command, result))
 
     def _failure(self, setting: str, command: str, result: CommandResult) -> str:
-        """Describe the failure of the command in a setting."""
+        """Return the error message for a failed `command`. `setting` is "setup" or "teardown"."""
         if result.timed_out:
             cause = f"did not finish within {self.settings.timeout_seconds:g} s ([workspace] timeout_seconds)"
         elif result.code < 0:

@@ -1,4 +1,4 @@
-"""Pauses of accounts that have reached a usage limit with their model provider."""
+"""Pause an account with an LLM provider when it reaches a usage limit, so that no agent uses it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _PREFIX: Final = "account:"
 
 
 class Accounts:
-    """Reads and sets the pauses of accounts, which all workers of a store share."""
+    """Pauses LLM provider accounts and reports which are paused. Pauses apply to all workers."""
 
     def __init__(self, store: Tessera, runtime: Runtime) -> None:
         self._store = store
@@ -25,7 +25,7 @@ class Accounts:
         self._own_pauses: dict[str, int] = {}  # used if the API key cannot access the shared pauses
 
     def paused(self) -> dict[str, float]:
-        """Return the remaining seconds of each account that is paused now."""
+        """Return the accounts that are paused now, each with the seconds until its pause ends."""
         try:
             pauses = account_pauses(self._store)
         except (Forbidden, NotFound):
@@ -36,7 +36,10 @@ class Accounts:
         }
 
     def pause(self, account: str, seconds: float, reason: str) -> bool:
-        """Pause an account, unless it is paused for longer already. Return True if it was not paused."""
+        """Pause an account for `seconds`. Return True if it was not already paused.
+
+        An existing pause is never shortened.
+        """
         remaining = self.paused().get(account, 0)
         if remaining >= seconds:
             return False

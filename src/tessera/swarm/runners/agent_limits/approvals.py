@@ -1,4 +1,8 @@
-"""Questions that ask a person to let agents continue. Each one is a parked task in a dedicated queue."""
+"""Ask a person whether agents may continue after they exceed a budget or keep failing.
+
+Only tasks can ask questions, so each question gets its own task in the `agent-limits` queue. That task is
+parked (waiting for input) until a person answers.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +24,10 @@ _WITHDRAWN: Final = "Tessera (no longer needed)"  # the author of an answer that
 
 
 class Approvals:
-    """Asks each question once, however many workers need the answer."""
+    """Asks a person for approval to continue. Workers that need the same approval share a question."""
 
     def __init__(self, store: Tessera, worker: str, say: Callable[[str], object], runtime: Runtime) -> None:
-        """Create the queue of questions if it is missing and the API key permits that."""
+        """Create the `agent-limits` queue if it is missing and the API key is allowed to."""
         self.worker = worker
         self._store = store
         self._say = say
@@ -33,10 +37,15 @@ class Approvals:
                 store.define_queue(QUEUE)
 
     def is_allowed(self, task_id: str, text: str, queue: str | None = None, day: str | None = None) -> bool:
-        """Return True if a person has approved the question that `task_id` identifies. Ask it if necessary.
+        """Ask a person the question `text`, unless it was already asked. Return True if they approved.
 
-        A question about `queue` is asked only if that queue has ready tasks. A question about `day` is
-        withdrawn when that day ends.
+        This does not wait for the answer.
+
+        Args:
+            task_id: The id of the task that holds the question. Calls with the same id share one question.
+            text: The question.
+            queue: If given, ask only if this queue has ready tasks.
+            day: If given (`YYYY-MM-DD`), withdraw the question when this UTC day ends.
         """
         try:
             questions = self._store.questions(task_id).questions
@@ -53,7 +62,10 @@ class Approvals:
         return bool(answer == ALLOW)
 
     def close(self, is_obsolete: Callable[[Question], bool]) -> None:
-        """Withdraw the open questions that no longer need a person. They are asked again if necessary."""
+        """Withdraw the open questions for which `is_obsolete` returns True.
+
+        `is_allowed` asks a withdrawn question again if it is still needed.
+        """
         with suppress(Forbidden, NotFound):
             for question in filter(is_obsolete, self._store.questions(queue=QUEUE, open=True).questions):
                 with suppress(InvalidState):  # another worker answered first
@@ -70,7 +82,10 @@ class Approvals:
         self._store.enqueue(queue=QUEUE, kind=_KIND, brief=brief, task_id=task_id, title=title, **expiry)
 
     def _process_queue(self) -> None:
-        """Park the tasks of new questions, and complete the tasks of answered ones."""
+        """Process the ready tasks of the `agent-limits` queue, each of which holds one question.
+
+        A new task is parked, which asks its question. A task whose question has been answered is completed.
+        """
         while lease := self._store.claim(QUEUE, self.worker, [_KIND]):
             if lease.inputs:
                 answer = lease.inputs[-1].input
@@ -87,6 +102,6 @@ class Approvals:
 
 
 def _next_id(task_id: str) -> str:
-    """Return the id under which a question is asked again: `ID:2` after `ID`, then `ID:3`."""
+    """Return the task id to use when a question is asked again: `ID:2` after `ID`, then `ID:3`."""
     stem, _, number = task_id.rpartition(":")
     return f"{stem}:{int(number) + 1}" if number.isdigit() else f"{task_id}:2"

@@ -1,4 +1,4 @@
-"""Combine accounts, budgets and repeated failures into one decision about whether a worker may claim."""
+"""Decide whether a worker may claim tasks, given paused accounts, budgets and repeated failures."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ POLL_SECONDS: Final = 1.0  # how long a decision is reused, unless the worker po
 
 
 class AgentLimits:
-    """Decides from which queues the agents of one worker may claim a task.
+    """Decides which queues a worker may claim from, given paused accounts, budgets and failures.
 
     Attributes:
         queues: All of the worker's queues.
-        choices: The worker's program and model, followed by its fallbacks.
-        accounts: The pauses of all accounts.
+        choices: The worker's agent program and model, followed by its fallbacks.
+        accounts: Tracks which LLM provider accounts are paused.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class AgentLimits:
         return self._open_queues or self._poll_seconds
 
     def invalidate(self) -> None:
-        """Discard the cached decision. Call this after spending anything."""
+        """Discard the cached result of `may_claim`. Call this after an agent spends money or tokens."""
         self._generation += 1
         self._valid_until_us = 0
 
@@ -76,7 +76,7 @@ class AgentLimits:
         self._failures.add(task_id, error)
 
     def succeeded(self) -> None:
-        """Record a completed task."""
+        """Record a completed task, which resets the count of consecutive failures."""
         self._failures.reset()
 
     def _poll(self) -> list[str]:
@@ -91,7 +91,11 @@ class AgentLimits:
         return [budget.queue for budget in available]
 
     def _close_obsolete_questions(self, budget: QueueBudget) -> None:
-        """Close questions about a budget that has since been raised, and about failures before a restart."""
+        """Withdraw this worker's outdated questions the first time that it can claim from a queue.
+
+        These are questions about the queue's budget, which is no longer exhausted, and questions about
+        repeated failures that the worker asked before it was restarted.
+        """
         worker = self._approvals.worker
         self._approvals.close(
             lambda question: (

@@ -44,7 +44,7 @@ class FailureStreak:
             self._backoff_until_us = self._runtime.elapsed_us() + BACKOFF_SECONDS * 2**doublings * SECOND_US
 
     def reset(self) -> None:
-        """End the streak."""
+        """Reset the count of consecutive failures."""
         self._tasks.clear()
 
     def blocks_claims(self) -> bool:

@@ -1,4 +1,8 @@
-"""Enforce the daily and total budgets of queues. Each approval grants the budgeted amount once more."""
+"""Enforce the daily and total budgets of queues.
+
+When a budget runs out, a person is asked whether agents may continue. Each approval raises the limit by the
+original amount: a $10 budget becomes $20, then $30.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +28,10 @@ class QueueBudget:
         self._runtime = runtime
 
     def is_exhausted(self, *, has_work: bool = False) -> bool:
-        """Return True if a limit has been reached and no person has approved spending more.
+        """Return True if the budget is spent and no person has approved spending more.
 
-        A person is asked only if the queue has ready tasks, or if the caller `has_work` that must wait.
+        If the budget is spent, this also asks for that approval, but only when work is waiting: either the
+        queue has ready tasks or `has_work` is True.
         """
         budget, today = self._budget, rfc3339(self._runtime.now_us())[:10]
         for day, usd, tokens in (

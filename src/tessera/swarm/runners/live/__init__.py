@@ -1,4 +1,6 @@
-"""Live sessions: interactive agent programs in tmux, which take tasks when idle. Users can attach to them.
+"""Live sessions: interactive agent programs that run in tmux and take tasks when they are idle.
+
+Users can attach to a live session to watch it or type in it.
 
 Tools and hooks are passed on the command line, so that the user's settings are not modified.
 

@@ -1,4 +1,4 @@
-"""The state of a live session, and the interface that each agent program's module implements."""
+"""The state of a live session (an interactive agent in tmux), and the interface for reading it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ from tessera.wake.sessions.session import Session, Status
 
 @dataclass
 class Activity:
-    """A session's state. Tokens and cost accumulate, even when the user starts a new conversation."""
+    """A live session's status, latest output and usage.
+
+    Tokens and cost keep accumulating when the user starts a new conversation.
+    """
 
     status: Status = "unknown"
     conversation: str = ""  # the program's id of the current conversation, if there is one
@@ -31,7 +34,7 @@ class Activity:
     events: Events = field(default_factory=Events, compare=False)
 
     def record_prompt(self, text: str) -> None:
-        """Record a message from the user or from a wake."""
+        """Record that the agent received a prompt, either typed by the user or sent by Tessera."""
         self.wakes.update(mentioned(text))
         self.final_message = self.error = ""
 
@@ -43,19 +46,19 @@ class Activity:
 
 
 class Screen(Protocol):
-    """What a program's terminal shows."""
+    """Read access to the terminal screen of an agent program."""
 
     def title(self) -> str:
-        """Return the terminal title that the program has set."""
+        """Return the terminal title that the agent program has set."""
         ...
 
     def is_drawn(self) -> bool:
-        """Return True if the screen has more than one line of text."""
+        """Return True if the agent program has drawn its UI (more than one line of text is visible)."""
         ...
 
 
 class ActivityReader(Protocol):
-    """Follows one run of an agent program."""
+    """Reads the status, messages and usage of one running agent program."""
 
     def __init__(self, output: Path) -> None: ...
 
@@ -71,7 +74,7 @@ class JsonLinesTail:
         self._offsets: dict[Path, int] = {}
 
     def read(self, path: Path) -> Iterator[Any]:
-        """Yield the complete lines that were added since the previous call."""
+        """Yield the parsed JSON of each complete line added to `path` since the previous call."""
         with suppress(FileNotFoundError), path.open("rb") as file:
             file.seek(self._offsets.get(path, 0))
             while (line := file.readline()).endswith(b"\n"):

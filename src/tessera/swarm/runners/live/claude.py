@@ -1,4 +1,4 @@
-"""Claude Code as a live session. Activity comes from its transcript, and cost from its status line."""
+"""Read the activity of an interactive Claude Code session from its transcript and status line."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _EXIT_CODE: Final = re.compile(r"Exit code (\d{1,3})\b\n?")
 
 
 class Claude:
-    """One run of Claude Code."""
+    """Reads the status, messages and usage of one running Claude Code process."""
 
     def __init__(self, output: Path) -> None:
         self._status_line = output / STATUS_LINE
@@ -29,7 +29,10 @@ class Claude:
         self._usd = 0.0
 
     def read(self, session: Session, screen: Screen, activity: Activity) -> None:
-        """Read the new transcript lines. Those of subagents contribute only their token counts."""
+        """Update `activity` from the new lines of Claude Code's transcript.
+
+        Only token counts are read from the transcripts of subagents.
+        """
         current = next(
             (found for found in claude.find([Path(session.home)]) if found.pid == session.pid), None
         )
@@ -87,7 +90,10 @@ def _add_events(line: Any, events: Events) -> None:
 
 
 def _add_result(call: object, result: Any, is_error: bool, events: Events) -> None:
-    """Add a tool's result. Claude Code reports an exit code only if it is not 0, at the start of the text."""
+    """Add a tool call's result to `events`, with the exit code if the result's text starts with one.
+
+    Claude Code reports only non-zero exit codes.
+    """
     if is_error and isinstance(result, str) and (code := _EXIT_CODE.match(result)):
         events.add_result(call, result[code.end() :], int(code[1]))
     else:

@@ -32,7 +32,7 @@ _ALLOWED: Final = {
 
 
 def main(worktree: str, *allowed: str) -> None:
-    """Approve the request on stdin if the rules allow it. Otherwise print nothing."""
+    """Approve the permission request on stdin if an `allowed` rule matches. Otherwise print nothing."""
     event = json.load(sys.stdin)
     tool, arguments = event["tool_name"], event["tool_input"]
     directory = {"cwd": event["cwd"]} if tool == "Bash" and "cwd" in event else {}

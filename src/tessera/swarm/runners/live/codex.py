@@ -1,4 +1,7 @@
-"""Codex as a live session. Activity comes from its transcript, and its terminal title shows a prompt."""
+"""Read the activity of an interactive Codex session from its transcript.
+
+The terminal's title shows whether Codex is waiting for the user's approval.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ _EXIT_CODE: Final = re.compile(r"(?:exited with code|Exit code:) (-?\d{1,3})")
 
 
 class Codex:
-    """One run of Codex."""
+    """Reads the status, messages and usage of one running Codex process."""
 
     def __init__(self, output: Path) -> None:
         self._lines = JsonLinesTail()
@@ -30,7 +33,10 @@ class Codex:
         self._counted: dict[str, Counter[str]] = {}
 
     def read(self, session: Session, screen: Screen, activity: Activity) -> None:
-        """Read the new transcript lines. A conversation has no transcript until its first message."""
+        """Update `activity` from the new lines of Codex's transcript.
+
+        Codex creates the transcript with the first message. Until then, the status is "unknown".
+        """
         name = session.session_id
         path = self._paths[name] = self._paths.get(name) or codex.transcript(Path(session.home), name)
         if path is None:

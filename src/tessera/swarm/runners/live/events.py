@@ -1,4 +1,4 @@
-"""What a live session has done, in the form in which it reaches the worker for the task's transcript."""
+"""The messages, tool calls and results of an interactive agent, collected for the task's transcript."""
 
 from __future__ import annotations
 
@@ -15,7 +15,11 @@ _EVENT_CHARS: Final = 100  # counted for each event
 
 
 class Event(Struct, frozen=True):
-    """A message, a tool call or a result. A long text has only its beginning, `text`, and its `end`."""
+    """A message, a tool call or a tool result.
+
+    A long text is truncated in the middle: `text` holds its beginning, `end` holds its end, and
+    `omitted_bytes` is the size of the gap.
+    """
 
     kind: EntryKind
     text: str
@@ -26,14 +30,14 @@ class Event(Struct, frozen=True):
 
 
 class Events:
-    """The events that a program's reader has found, until they are taken."""
+    """A buffer of an agent's transcript events. The `add` methods fill it and `take` drains it."""
 
     def __init__(self, found: list[Event] | None = None) -> None:
         self._found = found or []
         self._labels: dict[Any, str] = {}  # of the unfinished calls, by id
 
     def add(self, kind: EntryKind, text: str, label: str = "") -> None:
-        """Add a text, unless it is blank."""
+        """Append an event of the given `kind`, unless `text` is blank. Long texts are truncated."""
         text = text.encode(errors="replace").decode()
         if len(text) > 2 * WINDOW_CHARS:
             omitted = size_of(text[WINDOW_CHARS:-WINDOW_CHARS])
@@ -42,13 +46,13 @@ class Events:
             self._found.append(Event(kind, text, label))
 
     def add_call(self, call_id: object, tool: str, arguments: Any) -> None:
-        """Add a tool call."""
+        """Append an event for a tool call."""
         command = tool_calls.command_in(arguments)
         self._labels[str(call_id)] = (command or tool)[:WINDOW_CHARS].encode(errors="replace").decode()
         self.add("command" if command else "tool", command or tool_calls.described(tool, arguments))
 
     def add_result(self, call_id: object, result: Any, code: int | None = None, failed: bool = False) -> None:
-        """Add a call's result, with its exit code if it was a command."""
+        """Append the result of the tool call `call_id`. `code` is the exit code if it ran a command."""
         label = self._labels.pop(str(call_id), "")
         self.add("output", tool_calls.text_of(result), label)
         if code is not None or failed:

@@ -1,4 +1,7 @@
-"""The handler for live sessions. It claims a task only when the session is idle, and then wakes it."""
+"""The task handler for live sessions (interactive agents in tmux).
+
+The worker claims a task only when the agent is idle, and then sends the task to the agent as a prompt.
+"""
 
 from __future__ import annotations
 
@@ -29,17 +32,17 @@ EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process
 
 @contextmanager
 def live_handler(settings: Settings, store: Tessera) -> Iterator[LiveHandler]:
-    """Yield a handler with a new session, and close the session afterwards.
+    """Context manager that yields a handler with a new live session (an interactive agent in tmux).
 
-    The worker must call the handler's `may_claim` before each claim. Raise `InvalidRequest` if the program
-    cannot be a live session, or if the session's name is taken.
+    The worker must call the handler's `may_claim` before each claim. Raise `InvalidRequest` if the agent
+    program cannot run in a live session, or if the session's name is taken.
     """
     with closing(LiveSession(settings)) as session:
         yield LiveHandler(settings, session, store)
 
 
 class LiveHandler(TaskHandler):
-    """Gives tasks to a live session, one at a time."""
+    """Gives tasks to a live session (an interactive agent in tmux), one at a time."""
 
     rules = task_prompt.FOR_LIVE_SESSIONS
 
@@ -65,7 +68,11 @@ class LiveHandler(TaskHandler):
         return self._poll_seconds if self._starting_since_us is None else POLL_SECONDS
 
     async def _start(self) -> None:
-        """Start the session. Raise `InvalidRequest` if the previous start failed."""
+        """Start the agent program in its terminal.
+
+        If the program exited during its previous start-up, raise `InvalidRequest` instead of restarting it in
+        a loop.
+        """
         session = self._session
         if self._starting_since_us is not None:
             screen = session.terminal.last_lines(SCREEN_LINES)
@@ -78,7 +85,10 @@ class LiveHandler(TaskHandler):
         self._starting_since_us = self._settings.runtime.elapsed_us()
 
     def _may_have_work(self) -> bool:
-        """Return True if the session has started and a task is ready. An idle worker does only this."""
+        """Return True if the agent has finished starting and one of the worker's queues has a ready task.
+
+        An idle worker calls this on every poll, so it must be cheap.
+        """
         now_us = self._settings.runtime.elapsed_us()
         if (self._starting_since_us is not None or self._session.waits_for) and not self._is_free():
             return False
@@ -89,7 +99,10 @@ class LiveHandler(TaskHandler):
         return any(self._store.backlog(queue).ready for queue in queues)
 
     def _is_free(self) -> bool:
-        """Return True if the session can take a task. Notify the user if they must act first."""
+        """Return True if the agent is idle and its worktree is clean, so that it can take a task.
+
+        If the user must do something first, such as log in or commit changes, notify them.
+        """
         session, now_us = self._session, self._settings.runtime.elapsed_us()
         status = session.poll(search=True).status
         if status == "unknown":
@@ -110,7 +123,7 @@ class LiveHandler(TaskHandler):
         return not action
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
-        """Work on a task. The session's tools act on its lease meanwhile."""
+        """Run a task in the live session. While it runs, the agent's Tessera tools use `lease`."""
         with self._session.tools.serving(context):
             return await super().__call__(lease, context)
 

@@ -1,7 +1,8 @@
-"""Find a running program's conversation, read its activity and deliver wakes to it.
+"""Connect to a running agent program, to read its activity and send it prompts.
 
-This code trusts the program's files, and connects to the sockets that they name. It must therefore run with
-the same permissions as the program: in the worker, or in the sandbox if there is one (see `relay.py`).
+This code trusts the agent program's files and connects to the sockets named in them. It must therefore have
+no more permissions than the agent: if the agent is sandboxed, this code runs in the sandbox too (see
+`relay.py`).
 """
 
 from __future__ import annotations
@@ -26,10 +27,14 @@ NO_CONVERSATION: Final = "it has no conversation"
 
 
 class Inbox:
-    """The connection to one run of an agent program."""
+    """A connection to a running agent program, for reading its activity and sending it prompts."""
 
     def __init__(self, program: str, output: Path, ancestor: int) -> None:
-        """`output` is that of `LaunchOptions`. The program is a descendant of the process `ancestor`."""
+        """Create a connection to the agent program named `program`, such as "claude".
+
+        `output` is the directory where the program writes status files. `ancestor` is the id of the process
+        under which the program runs, which distinguishes it from the user's other instances.
+        """
         self._program = PROGRAMS[program]
         self._reader = READERS[program](output)
         self._ancestor = ancestor
@@ -37,7 +42,11 @@ class Inbox:
         self._conversation: Session | None = None
 
     def poll(self, screen: Screen, search: bool) -> Activity:
-        """Return the program's activity. With `search`, check whether it has another conversation."""
+        """Return the agent's current activity.
+
+        If `search` is True, first look up the current conversation again, in case the user has started a new
+        one.
+        """
         if search or self._conversation is None:
             self._conversation = self._find_conversation()
         if self._conversation is None:
@@ -48,7 +57,10 @@ class Inbox:
         return self._activity
 
     def deliver(self, wake: str, message: str) -> str | None:
-        """Deliver a wake. Return None if it was accepted, or else the reason."""
+        """Send `message` to the agent as a wake-up prompt with the id `wake`.
+
+        Return None on success, or the reason for the failure.
+        """
         if self._conversation is None:
             return NO_CONVERSATION
         result = asyncio.run(self._program.deliver(self._conversation, wake, message))

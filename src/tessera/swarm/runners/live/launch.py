@@ -36,7 +36,7 @@ Command = tuple[list[str], dict[str, str]]  # a command line and its additional 
 
 @dataclass(frozen=True)
 class LaunchOptions:
-    """The options of a session's program. None of them is written to the user's settings."""
+    """The options for starting an agent program in tmux. They never change the user's settings files."""
 
     checkout: Checkout
     scratch: Path
@@ -52,7 +52,7 @@ class LaunchOptions:
 
 
 def _claude(options: LaunchOptions) -> Command:
-    """Return a command with Tessera's tools and a hook that applies the `allow` rules."""
+    """Return the command that starts Claude Code with Tessera's tools and a hook for `allow` rules."""
     if options.is_sandboxed:  # the user's `ask` rules apply in every mode, so the hook is still needed
         python, mode = own_modules.command(claude_hook.__name__), options.mode or "bypassPermissions"
     else:
@@ -85,9 +85,10 @@ def _claude(options: LaunchOptions) -> Command:
 
 
 def _codex(options: LaunchOptions) -> Command:
-    """Return a command with Tessera's tools and a first message, without which Codex accepts no wake.
+    """Return the command that starts Codex with Tessera's tools and a first message.
 
-    Codex runs without its daemon, which would outlive the session.
+    The first message is needed because Tessera cannot send prompts to an empty Codex conversation. Codex's
+    daemon is disabled because it would outlive the session.
     """
     server = {
         "command": options.tools[0],
@@ -114,18 +115,24 @@ def _codex(options: LaunchOptions) -> Command:
 
 
 def _codex_in_sandbox(worktree: Path, mode: str | None) -> list[str]:
-    """Return the options that make one run of Codex trust the worktree, and rely on Tessera's sandbox."""
+    """Return the Codex options that trust `worktree` and turn off Codex's own sandbox and prompts.
+
+    If `mode` is given, it selects Codex's sandbox mode instead.
+    """
     trust = f'projects={{{json.dumps(str(worktree), ensure_ascii=False)} = {{trust_level = "trusted"}}}}'
     return ["--sandbox", mode or "danger-full-access", "--ask-for-approval", "never", "--config", trust]
 
 
 def fork_options(program: str, worktree: Path) -> list[str]:
-    """Return the options that a program needs to open a copy of a conversation in a sandbox."""
+    """Return the extra options that a sandboxed agent program needs to open a copy of a conversation."""
     return _codex_in_sandbox(worktree, None) if program == CODEX.name else []
 
 
 def _opencode(options: LaunchOptions) -> Command:
-    """Return a command with Tessera's tools, and a password that keeps other users off the server."""
+    """Return the command that starts opencode with Tessera's tools.
+
+    opencode's HTTP server gets a password, so that other local users cannot connect to it.
+    """
     password = os.environ.setdefault(SERVER_KEY, os.urandom(16).hex())
     env = dict(options.environ)
     if not options.is_sandboxed:

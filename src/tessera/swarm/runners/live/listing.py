@@ -17,7 +17,7 @@ WORKTREE: Final = "live."  # the prefix of a session's worktree name
 
 
 class Entry(Struct, frozen=True):
-    """A live session."""
+    """A live session's entry in the registry."""
 
     name: str
     worker: str
@@ -36,7 +36,7 @@ def entries(root: Path) -> list[Entry]:
 
 
 def write(root: Path, entry: Entry) -> None:
-    """Create or replace a session's entry."""
+    """Add or replace a live session's file in the registry of the checkout at `root`."""
     path = root / CONTROL_DIRECTORY / "live" / f"{entry.name}.json"
     path.parent.mkdir(exist_ok=True)
     with atomic_write(path, sync=False) as file:

@@ -1,4 +1,4 @@
-"""opencode as a live session. Activity comes from its HTTP server."""
+"""Read the activity of an interactive opencode session from its HTTP server."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _INTERRUPTED: Final = "MessageAbortedError"
 
 
 class Opencode:
-    """One run of opencode."""
+    """Reads the status, messages and usage of one running opencode process."""
 
     def __init__(self, output: Path) -> None:
         self._counted: set[str] = set()
@@ -26,7 +26,7 @@ class Opencode:
         self._is_drawn = False
 
     def read(self, session: Session, screen: Screen, activity: Activity) -> None:
-        """Read the latest messages, and count the usage of each only once."""
+        """Update `activity` from opencode's latest messages, counting each message's usage only once."""
         self._is_drawn = self._is_drawn or screen.is_drawn()
         if not self._is_drawn:  # the server is ready earlier, but the screen would miss the conversation
             return
@@ -44,7 +44,10 @@ class Opencode:
             activity.error = opencode.retried_error(session, RETRIES)
 
     def _add_events(self, parts: list[Any], kind: EntryKind, events: Events) -> None:
-        """Add each part once it is complete. Every poll returns the latest messages again."""
+        """Add the completed `parts` of an opencode message (text, reasoning, tool calls) to `events`.
+
+        Parts that an earlier poll already added are skipped.
+        """
         for part in parts:
             match part:
                 case {"type": "text" | "reasoning" as type_, "text": str(text)}:

@@ -27,5 +27,8 @@ ACCESS: Final = Access(read=(Path(PYTHON[0]), Path(sys.base_prefix), *_SEARCH_PA
 
 
 def command(module: str) -> list[str]:
-    """Return the equivalent of `python -m module` for a sandbox that has `ACCESS`."""
+    """Return a command that runs one of Tessera's modules in a sandbox, like `python -m module`.
+
+    The sandbox must be able to read Python and Tessera's packages. The constant `ACCESS` grants that.
+    """
     return [*PYTHON, "-c", _RUN, os.pathsep.join(map(str, _SEARCH_PATH)), module]

@@ -1,8 +1,11 @@
-"""The first process in the sandbox of a live session. It starts the program, and is the worker's `Inbox`.
+"""The relay: a process that lets the worker talk to a sandboxed interactive agent.
 
-The program's files, sockets, ports and process ids are valid only inside the sandbox, and the agent can forge
-them. So everything that uses them runs here. The worker sends requests as lines of JSON, and trusts nothing
-in the responses (see `relay_client.py`).
+The relay is the first process in the sandbox. It starts the agent program, reports the agent's activity to
+the worker, and passes the worker's prompts to the agent.
+
+This needs the agent program's files, sockets, ports and process ids, which are valid only inside the sandbox
+and which the agent can forge. That is why the worker does not use them itself. The worker sends requests as
+lines of JSON and treats the responses as untrusted (see `relay_client.py`).
 """
 
 from __future__ import annotations
@@ -27,30 +30,40 @@ _Name = Annotated[str, Meta(max_length=200)]
 
 
 class Poll(Struct, frozen=True, tag=True):
-    """A request for a `Report`. It is also the `Screen`, which only the worker can read."""
+    """The worker's request for the agent's current activity. The response is a `Report`.
+
+    The sandbox cannot read the terminal, so the request carries the terminal's state and implements `Screen`.
+    """
 
     search: bool
     screen_title: str
     screen_is_drawn: bool
 
     def title(self) -> str:
-        """Return the terminal title that the program has set."""
+        """Return the terminal title that the agent program has set."""
         return self.screen_title
 
     def is_drawn(self) -> bool:
-        """Return True if the screen has more than one line of text."""
+        """Return True if the agent program has drawn its UI (more than one line of text is visible)."""
         return self.screen_is_drawn
 
 
 class Deliver(Struct, frozen=True, tag=True):
-    """A request to deliver a wake. The response is null, or the reason why it failed."""
+    """The worker's request to send a prompt to the agent.
+
+    The response is null on success, or the reason for the failure.
+    """
 
     wake: str
     message: str
 
 
 class Report(Struct, frozen=True):
-    """An `Activity`, with limits that keep forged values from harming the worker or the store."""
+    """The agent's activity, as the relay reports it to the worker.
+
+    The agent could forge a report, so names and numbers have size limits that protect the worker and the
+    store.
+    """
 
     status: Status
     conversation: _Name
@@ -65,7 +78,10 @@ class Report(Struct, frozen=True):
 
 
 def main(address: str, output: str, program: str, *command: str) -> int:
-    """Run `command` and serve the worker's socket at `address`. Return the command's exit code."""
+    """Run the agent's `command` and answer the worker's requests on the Unix socket `address`.
+
+    Return the command's exit code.
+    """
     for number in (signal.SIGINT, signal.SIGQUIT):  # these keys are meant for the program
         signal.signal(number, lambda *_: None)
     worker = socket.socket(socket.AF_UNIX)
@@ -82,7 +98,7 @@ def main(address: str, output: str, program: str, *command: str) -> int:
 
 
 def _serve(worker: socket.socket, inbox: Inbox, process: subprocess.Popen[bytes]) -> None:
-    """Respond to requests. Kill the program afterwards, because nothing supervises it any more."""
+    """Answer the worker's requests until it disconnects, then kill the now unsupervised agent."""
     decoder = msgspec.json.Decoder(Poll | Deliver)
     try:
         for line in worker.makefile("rb"):

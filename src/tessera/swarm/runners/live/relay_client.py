@@ -1,7 +1,8 @@
-"""The worker's side of the connection to a sandboxed session's relay (see `relay.py`).
+"""The worker's connection to the relay, its helper process inside a live session's sandbox.
 
-The worker only listens, so it never connects to anything that the agent could have replaced. The agent can
-take over the relay, so responses are limited in size and time, and checked.
+The worker listens and the relay connects. If the worker connected instead, the agent could redirect it by
+replacing the socket. The agent can also take over the relay, so responses have size and time limits and are
+validated.
 """
 
 from __future__ import annotations
@@ -33,7 +34,10 @@ class RelayError(Exception):
 
 
 class RelayClient:
-    """An `Inbox` whose work is done in a sandbox. Call `close` when done."""
+    """Reads a sandboxed agent's activity and sends it prompts, through a relay process in the sandbox.
+
+    It has the same methods as `Inbox`. Call `close` when done.
+    """
 
     def __init__(self, address: Path, runtime: Runtime) -> None:
         """Listen at `address`, in a directory that the sandbox can read but not write."""
@@ -48,11 +52,11 @@ class RelayClient:
         self._listener.setblocking(False)
 
     def command(self, program: str, output: Path, argv: Sequence[str]) -> list[str]:
-        """Return the command that runs `argv` under the relay."""
+        """Return the command that starts the relay (Tessera's helper in the sandbox), which runs `argv`."""
         return [*own_modules.command(relay.__name__), str(self._address), str(output), program, *argv]
 
     def poll(self, screen: Screen, search: bool) -> Activity:
-        """Return the program's activity. Raise `RelayError` if the relay fails."""
+        """Return the agent's current activity. Raise `RelayError` if the relay process fails."""
         if not self._accept():
             return Activity()
         report = self._call(relay.Poll(search, screen.title(), screen.is_drawn()), relay.Report)
@@ -60,7 +64,10 @@ class RelayClient:
         return Activity(**msgspec.structs.asdict(report) | converted)
 
     def deliver(self, wake: str, message: str) -> str | None:
-        """Deliver a wake. Return None if it was accepted, or else the reason."""
+        """Send `message` to the agent as a wake-up prompt with the id `wake`.
+
+        Return None on success, or the reason for the failure.
+        """
         try:
             reason: str | None = (
                 self._call(relay.Deliver(wake, message), str | None) if self._accept() else NO_CONVERSATION
@@ -78,7 +85,11 @@ class RelayClient:
             self._connection.close()
 
     def _accept(self) -> bool:
-        """Return True if the relay has connected. It does so before the agent starts, so it is the first."""
+        """Accept the relay's connection if it is waiting. Return True if the relay is connected.
+
+        Only the first connection is accepted. It cannot be the agent's, because the relay connects before it
+        starts the agent.
+        """
         with self._lock, suppress(OSError):
             if self._connection is None:
                 self._connection = self._listener.accept()[0]
@@ -101,8 +112,8 @@ class RelayClient:
         line = bytearray()
         while not line.endswith(b"\n"):
             if len(line) > RESPONSE_BYTES_MAX or self._runtime.elapsed_us() > deadline_us:
-                raise OSError("its response is too long")
+                raise OSError("the sandbox's response exceeded the size or time limit")
             if not (data := connection.recv(2**16)):
-                raise OSError("it has exited")
+                raise OSError("Tessera's helper process in the sandbox has exited")
             line += data
         return line

@@ -43,16 +43,18 @@ _NOT_INHERITED: Final = (
 
 
 def check(program: str, sandbox: Sandbox | None = None) -> None:
-    """Raise `InvalidRequest` if a program cannot run as a live session on this machine."""
+    """Raise `InvalidRequest` if an agent program cannot run interactively in tmux on this machine."""
     if program not in COMMANDS:
-        raise InvalidRequest(f"{program!r} cannot be a live session: use one of {', '.join(COMMANDS)}")
+        raise InvalidRequest(
+            f"live (interactive) sessions do not support {program!r}: use one of {', '.join(COMMANDS)}"
+        )
     for needed in (program, "tmux"):
         if shutil.which(needed) is None:
             raise InvalidRequest(f"{needed} is not installed, or not in the PATH: a live session needs it")
     if sandbox is not None and not sandbox.backend.isolates_sockets():
         raise InvalidRequest(
             f"live sessions cannot run in the {sandbox.backend.name} sandbox on this machine, because the"
-            " agent could run commands outside through tmux: use bubblewrap, or remove `live = true`"
+            " agent could use tmux to escape the sandbox: use bubblewrap, or remove `live = true`"
         )
 
 
@@ -60,7 +62,7 @@ class LiveSession:
     """An agent program in a terminal, with a worktree that all of its tasks share. Call `close` when done.
 
     Attributes:
-        name: The worker's name, up to the first `@`.
+        name: The worker's name without its host: `claude-1` for `claude-1@laptop`.
         waits_for: What the user must do before the session can take a task, or an empty string.
     """
 
@@ -107,11 +109,11 @@ class LiveSession:
 
     @property
     def conversation(self) -> str:
-        """The program's id of the current conversation, or the session's name if there is none."""
+        """The id that the agent program gave its current conversation, or else this session's name."""
         return self.activity.conversation or self.name
 
     def start(self, should_stop: Callable[[], bool]) -> None:
-        """Start the program in a new, prepared worktree.
+        """Start the agent program in a new worktree, after running the workspace's setup command.
 
         Raises:
             InvalidRequest: The worktree cannot be created, or tmux or the program cannot start.
@@ -132,15 +134,16 @@ class LiveSession:
             raise InvalidRequest(f"cannot start {self.program}: {error}") from error
 
     def commands(self) -> set[str]:
-        """Return the identities of the running processes that the agent has started in a sandbox.
+        """Return the process identities of the commands that a sandboxed agent is running.
 
-        Programs run each command in a new session. What stays in the terminal's session, such as an MCP
-        server, belongs to the program.
+        Agent programs start each command in a new Unix session (`setsid`). Processes that stay in the
+        terminal's Unix session, such as MCP servers, are not included. Without a sandbox, the result is
+        empty.
         """
         return strays.detached_from(self.terminal.pid) if self._options.is_sandboxed else set()
 
     def end_commands(self, spared: Collection[str]) -> None:
-        """Terminate the processes that `commands` returns, except the `spared` ones."""
+        """Terminate the commands that a sandboxed agent is running, except those in `spared`."""
         if self._options.is_sandboxed and self.terminal.is_running:
             strays.end_detached_from(self.terminal.pid, spared)
 
@@ -166,7 +169,7 @@ class LiveSession:
             return self.activity
 
     async def wake(self, text: str) -> str | None:
-        """Deliver a message to the program's inbox. Return the wake's id, or None if it was not accepted."""
+        """Send `text` to the agent as a prompt. Return the prompt's id, or None if delivery failed."""
         if (inbox := self._inbox) is None or not self.activity.conversation:
             return None
         wake = f"m_{hashlib.sha256(self._settings.runtime.new_id('').encode()).hexdigest()[:16]}"
@@ -185,14 +188,14 @@ class LiveSession:
                 self._settings.say(f"{self.name} is not taking tasks: {action} (tessera open {self.name})")
 
     def stop(self) -> None:
-        """Terminate the program and every process that it started."""
+        """Terminate the agent program and every process that it started."""
         self._inbox = None
         with self._run.pop_all():
             self.terminal.close()
             self._settings.workspaces.launcher(self.worktree).end_processes()
 
     def close(self) -> None:
-        """Stop the program and remove its worktree. Uncommitted files are saved on a branch."""
+        """Stop the agent program and remove its worktree. Uncommitted files are saved on a branch."""
         try:
             self.stop()
             self._remove_worktree()
@@ -208,7 +211,10 @@ class LiveSession:
                     listener(event)
 
     def _launch(self, env: dict[str, str]) -> None:
-        """Start the program in the terminal. In a sandbox, it runs under the relay."""
+        """Start the agent program in the tmux terminal.
+
+        In a sandbox, a helper process (`relay.py`) starts the program and reports its activity.
+        """
         settings, options = self._settings, self._options
         remove_tree(options.output)
         options.output.mkdir()
@@ -233,7 +239,11 @@ class LiveSession:
         listing.write(self._settings.repository.root, entry)
 
     def _create_worktree(self) -> None:
-        """Replace the worktree, unless it has work that no branch can hold."""
+        """Remove the session's old worktree and create a new one.
+
+        The old worktree is reused if it cannot be removed, for example because its changes cannot be saved on
+        a branch.
+        """
         repository = self._settings.repository
         self._remove_worktree()
         try:

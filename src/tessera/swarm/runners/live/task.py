@@ -1,4 +1,4 @@
-"""One task in a live session: the wake that starts it, its progress, its questions and its final message."""
+"""Run one task in a live session: send its prompt, follow its progress and get the final message."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ SCREEN_LINES: Final = 8
 
 
 class LiveTask:
-    """Follows one task in a live session, and relays questions and answers between it and the user."""
+    """Follows one task in a live session, and passes the agent's questions to the user and back."""
 
     def __init__(self, session: LiveSession, context: Context, settings: Settings) -> None:
         self._session = session
@@ -52,7 +52,7 @@ class LiveTask:
 
     @property
     def run(self) -> AgentRun:
-        """The session's usage since it received the task."""
+        """An `AgentRun` with the tokens and cost that the agent has used since it received the task."""
         activity = self._session.activity
         return AgentRun(
             self._session.conversation,
@@ -62,13 +62,16 @@ class LiveTask:
         )
 
     async def begin(self, prompt: str) -> bool:
-        """Wake the session with the task. Return False if the wake could not be delivered."""
+        """Send the task's `prompt` to the agent. Return False if it could not be delivered."""
         self._context.shows_life(lambda: self._is_waiting_for_user)
         self._prompt, self._session.on_event = prompt, self._record
         return await self._send(self._prompt)
 
     async def poll(self) -> str | None:
-        """Return the agent's final message if the task is over. Raise `ProgramError` if the program fails."""
+        """Check the agent's progress. Return its final message if the task is over, or else None.
+
+        Raise `ProgramError` if the agent program fails.
+        """
         message = await asyncio.to_thread(self._read_activity)
         if message is None and self._open_question is not None:
             question = await asyncio.to_thread(self._context.store.question, self._open_question)
@@ -80,7 +83,7 @@ class LiveTask:
         return message
 
     def end(self, *, is_finished: bool) -> None:
-        """Record the task's usage. If the agent may still be working on it, stop the session."""
+        """Record the task's tokens and cost, and stop the agent if it may still be working on the task."""
         activity, self._session.on_event = self._session.activity, None
         if self._wake is None:
             return
@@ -90,7 +93,11 @@ class LiveTask:
         self._close_question("The session no longer has the task.")
 
     async def _deliver_answers(self) -> None:
-        """Send the answers, and keep them if that fails. Codex accepts none in an empty conversation."""
+        """Send the user's pending answers to the agent. If that fails, keep them for the next poll.
+
+        Codex cannot receive prompts in an empty conversation, so in that case the user is asked to type a
+        first message.
+        """
         if self._session.activity.status != "unknown":
             if await self._send("\n".join(self._undelivered_answers)):
                 self._undelivered_answers.clear()
@@ -100,7 +107,11 @@ class LiveTask:
             await asyncio.to_thread(self._ask, text)
 
     async def _send(self, text: str) -> bool:
-        """Wake the session with a message. A conversation that the user has started gets the task first."""
+        """Send `text` to the agent as a prompt. Return True if it was delivered.
+
+        If the user has started a new conversation since the last prompt, the task's original prompt is
+        prepended, because the new conversation has not seen it.
+        """
         session = self._session
         await asyncio.to_thread(session.poll, search=True)
         if session.conversation != self._prompted_conversation and text != self._prompt:
@@ -116,7 +127,7 @@ class LiveTask:
         return wake is not None
 
     def _record(self, event: Event) -> None:
-        """Record what the session does, but not the user's conversation with it before the task."""
+        """Add `event` to the task's transcript. Events from before the task's prompt are ignored."""
         if event.kind == "prompt" and self._wake in mentioned(event.text + event.end):
             self._has_started = True  # `_send` has recorded this prompt
         elif self._has_started and event.kind == "exit":
@@ -163,7 +174,10 @@ class LiveTask:
         return None
 
     def _end_of_turn(self) -> str | None:
-        """Return the turn's final message if it ends the task. Otherwise treat it as a question."""
+        """Return the agent's last message if it ends the task, for example with a `DONE` or `FAILED` line.
+
+        Otherwise, send the message to the user as a question and return None.
+        """
         activity = self._session.activity
         if activity.error:
             raise ProgramError(activity.error)
@@ -177,7 +191,7 @@ class LiveTask:
         return None
 
     def _ask(self, text: str) -> None:
-        """Ask the user, at most once each time that the session stalls."""
+        """Ask the user the question `text`, unless they were already asked since the agent last acted."""
         if not self._is_waiting_for_user:
             name, self._is_waiting_for_user = self._session.name, True
             question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}\n(tessera open {name})"

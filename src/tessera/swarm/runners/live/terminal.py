@@ -1,7 +1,8 @@
 """The terminal of a live session: a private tmux server that exits with this process.
 
-The server runs commands for anything that connects to its socket. So it runs outside the sandbox, with its
-socket where no sandbox can see it, and only the program in its pane is confined.
+Any process that can connect to a tmux server can make it run commands. The server runs outside the sandbox,
+so its socket is kept where no sandboxed agent can reach it. Only the agent program in the tmux pane is
+sandboxed.
 """
 
 from __future__ import annotations
@@ -52,7 +53,11 @@ class Terminal:
     """Runs one program at a time in a detached tmux session. Call `remove` when done."""
 
     def __init__(self, scratch: Path, runtime: Runtime, *, is_sandboxed: bool) -> None:
-        """`scratch` must be private and have a short path. Without a sandbox, it holds the socket."""
+        """Choose the directory for tmux's socket and files.
+
+        Without a sandbox, that is `scratch`, which must be private and have a short path. With a sandbox, it
+        is a new directory that the agent cannot see.
+        """
         self._hidden: TemporaryDirectory | None = None
         if is_sandboxed:
             state_home().mkdir(parents=True, exist_ok=True)
@@ -74,7 +79,7 @@ class Terminal:
         env: Mapping[str, str],
         unset: Sequence[str],
     ) -> None:
-        """Start the server and the program, with the variables in `env` and without those in `unset`.
+        """Start tmux and run `argv` in it, with the variables in `env` and without those in `unset`.
 
         Raises:
             InvalidRequest: tmux does not work.
@@ -112,7 +117,11 @@ class Terminal:
         return server
 
     def _write_script(self, argv: Sequence[str], env: Mapping[str, str], directory: Path) -> Path:
-        """Write the pane's script, which deletes itself. It keeps secret variables off command lines."""
+        """Write a shell script that sets `env` and runs `argv` in `directory`. Return its path.
+
+        Using a script keeps secret variables off tmux's command line. The script deletes itself when it
+        starts.
+        """
         exports = [
             f"export {name}={shlex.quote(value)}"
             for name, value in env.items()
@@ -127,7 +136,7 @@ class Terminal:
 
     @property
     def is_running(self) -> bool:
-        """True if both the server and the program are running."""
+        """True if both the tmux server and the program in it are running."""
         if self._server is None or self._server.has_exited():
             return False
         return self._start_time is not None and started(self.pid) == self._start_time
@@ -145,11 +154,11 @@ class Terminal:
         return self._quit_marker.exists()
 
     def title(self) -> str:
-        """Return the terminal title that the program has set."""
+        """Return the terminal title that the agent program has set."""
         return self._tmux("display-message", "-p", "#{pane_title}")
 
     def is_drawn(self) -> bool:
-        """Return True if the screen has more than one line of text."""
+        """Return True if the agent program has drawn its UI (more than one line of text is visible)."""
         return "\n" in self.last_lines(2)
 
     def last_lines(self, count: int) -> str:
@@ -158,13 +167,13 @@ class Terminal:
         return "\n".join([line.strip(_BORDER) for line in lines if any(map(str.isalnum, line))][-count:])
 
     def close(self) -> None:
-        """Stop the server, which sends SIGHUP to the program."""
+        """Stop the tmux server, which sends SIGHUP to the program that runs in it."""
         server, self._server = self._server, None
         if server is not None:
             server.stop(strays.GRACE_SECONDS)
 
     def remove(self) -> None:
-        """Stop the server, and delete its files."""
+        """Stop the tmux server, and delete its directory if this class created that directory."""
         self.close()
         if self._hidden is not None:
             self._hidden.remove()

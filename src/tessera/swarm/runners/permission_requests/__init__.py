@@ -1,1 +1,1 @@
-"""Understand an agent's permission requests, and ask a person about those that no rule allows."""
+"""Parse an agent's permission requests, and ask a person about requests that no rule allows."""

@@ -1,7 +1,8 @@
 """Decide an agent's permission requests during one lease, and wait briefly for a person's answer.
 
-The worker keeps its lease while it waits, so a prompt answer continues the same process and turn. Without
-one, the task is parked with the same question, and the answer resumes the conversation under a new lease.
+The worker keeps its lease while it waits, so after a quick answer the agent simply continues its turn. If no
+answer arrives in time, the agent is stopped and the task is parked (waiting for input) with the same
+question. A later answer resumes the conversation under a new lease.
 """
 
 from __future__ import annotations
@@ -28,10 +29,12 @@ POLL_SECONDS: Final = 0.25
 
 
 class Asker:
-    """The source of decisions for one conversation. Call `decide` for one request at a time.
+    """Allows or refuses an agent's permission requests, using rules or by asking a person.
+
+    Call `decide` for one request at a time.
 
     Attributes:
-        pending: The request that a person has to answer before the agent can continue, if there is one.
+        pending: The request that a person must answer before the agent can continue, or None.
     """
 
     def __init__(
@@ -45,9 +48,18 @@ class Asker:
         wait_seconds: float,
         announce: Callable[[Request], object],
     ) -> None:
-        """`long_requests` is a directory for those that fit in no question. `announce` reports a question.
+        """Create an asker for one lease of a task.
 
-        `mode_rules` replace `rules` until the agent is allowed to leave its mode.
+        Args:
+            context: The task's handler context.
+            worktree: The agent's worktree.
+            long_requests: The directory for requests that are too long to show in a question.
+            rules: What the agent may do without asking.
+            mode_rules: Stricter rules for a read-only mode such as `plan`, or None. They replace `rules`
+                until a request to switch modes is allowed.
+            approvals: The answers that people have already given for this task.
+            wait_seconds: How long to wait for a person's answer.
+            announce: Called with each request that a person is asked about.
         """
         self._context = context
         self._worktree = worktree
@@ -61,7 +73,10 @@ class Asker:
         self.pending: Request | None = None
 
     async def decide(self, request: Request) -> str | None:
-        """Return `ALLOW` or `REFUSE`, or None if the request is left in `pending`."""
+        """Return `ALLOW` or `REFUSE` for a permission request, asking a person if necessary.
+
+        If no answer arrives in time, store the request in `pending` and return None.
+        """
         rules = self._mode_rules or self._rules
         is_allowed = await asyncio.to_thread(rules.allow, request, str(self._worktree.path))
         leaves_mode = request.kind == "switch_mode"
@@ -79,13 +94,19 @@ class Asker:
         return decision
 
     def was_just_answered(self) -> bool:
-        """Return True if the pending request was answered after the wait had ended. This call blocks."""
+        """Return True if a person answered the pending request after `decide` stopped waiting.
+
+        This makes a blocking query to the store.
+        """
         with suppress(TesseraError):
             return self._question is not None and self._context.answer_to(self._question) is not None
         return False
 
     def _fitted(self, request: Request) -> Request:
-        """Replace a request that is too long for a question with a reference to a file that has all of it."""
+        """Return `request`, shortened if necessary to fit in a question.
+
+        An oversized request is written to a file, and the returned request asks the person to read that file.
+        """
         text = request.question.encode()
         if len(text) <= REASON_BYTES_MAX:
             return request
@@ -119,7 +140,10 @@ class Asker:
         return None
 
     def _open_question(self, request: Request) -> Question:
-        """Ask about a request, unless a worker that was killed while it waited has left the question open."""
+        """Ask a person about `request`, and return the question.
+
+        If the task already has the same question open, for example from a worker that was killed, reuse it.
+        """
         store, task_id = self._context.store, self._context.lease.task_id
         for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
             if request.is_complete and question.question == request.question:

@@ -25,23 +25,28 @@ _PYTHON_PATH: Final = re.compile(r"PYTHONPATH=(?:\.|\w[\w/]*)")
 
 
 class CommandLine:
-    """The check of one command line.
+    """Decides whether an agent may run a shell command line without a person's approval.
 
-    A `cd` may fail or run in a subshell, so a relative path must be allowed in every directory that the line
-    may have reached.
+    A `cd` may fail or run in a subshell, so each relative path is checked against every directory that the
+    shell could be in at that point.
     """
 
     def __init__(
         self, worktree: Path, has_rule: Callable[[str], bool], may_use: Callable[[Path, bool], bool]
     ) -> None:
-        """`has_rule` gets a simple command. `may_use` gets a resolved path, and whether it is changed."""
+        """Create a checker for commands that run in `worktree`.
+
+        `has_rule(command)` returns True if an `allow` rule matches a single command. `may_use(path, writes)`
+        returns True if the agent may access a resolved path: for writing if `writes` is True, otherwise for
+        reading.
+        """
         self._worktree = worktree
         self._has_rule = has_rule
         self._may_use = may_use
         self._directories = {worktree}
 
     def is_allowed(self, line: str, directory: str) -> bool:
-        """Return True if a line that starts in `directory` needs no approval."""
+        """Return True if the shell command `line`, run in `directory`, needs no approval."""
         try:
             parts = shell.parse(line)
         except shell.Unsupported:

@@ -1,4 +1,7 @@
-"""Common commands that only read or change the files that they name, if their options are known."""
+"""Work out which files a common shell command, such as `cat` or `rm`, reads or changes.
+
+Only the commands and options listed in this module are recognized.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,10 @@ class Files(Struct, frozen=True):
 
 
 def files_of(words: Sequence[str]) -> Files | None:
-    """Return the files that a command uses, or None if the command may do anything else."""
+    """Return the files that the command `words` reads or changes.
+
+    Return None if the command or one of its options is not recognized, because it could then do anything.
+    """
     length = 2 if words[0] == "git" else 1
     name, arguments = " ".join(words[:length]), words[length:]
     options = [word for word in arguments if word.startswith("-")]

@@ -25,12 +25,15 @@ _SECRETS: Final = (".env", ".env.local", ".env.production")
 
 
 def resolve(directory: Path, path: str) -> Path:
-    """Return an absolute path without symbolic links."""
+    """Resolve `path` against `directory`, and return an absolute path without symbolic links."""
     return Path(os.path.realpath(directory / os.path.expanduser(path.replace("\0", "\\0"))))
 
 
 def shown(path: Path, worktree: Path) -> str:
-    """Format a resolved path. One in the worktree is relative, so that it is the same for every task."""
+    """Format a resolved path for a permission request.
+
+    A path inside `worktree` is made relative, so that the same request reads the same in every task.
+    """
     return str(path.relative_to(worktree) if path.is_relative_to(worktree) else path)
 
 
@@ -44,7 +47,10 @@ def is_protected(path: Path, worktree: Path) -> bool:
 
 
 def needs_no_approval(path: Path, worktree: Path, writes: bool) -> bool:
-    """Return True if every agent may read a resolved path, or change it if `writes` is set."""
+    """Return True if any agent may access the resolved `path` without a person's approval.
+
+    `writes` selects whether to check write access or read access.
+    """
     if not path.is_relative_to(worktree):
         return not writes and any(path.is_relative_to(library) for library in _LIBRARIES)
     if writes:

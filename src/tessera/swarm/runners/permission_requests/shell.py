@@ -37,11 +37,17 @@ _REDIRECTION: Final = re.compile(r"(?:\d?(?P<operator><|>>?|>\|)|&>>?)[ \t]*(?P<
 
 
 class Unsupported(Exception):
-    """The line has an expansion, a control structure or other syntax whose effect is not evident."""
+    """The command line uses shell syntax that cannot be checked safely, such as `$VAR` or a loop."""
 
 
 class Word(Struct, frozen=True):
-    """A word as it was written, its value without quotes, and its pattern if the shell expands it."""
+    """One word of a shell command.
+
+    Attributes:
+        source: The word as it was written.
+        value: The word with its quotes and escapes removed.
+        pattern: The glob pattern if the word has unquoted wildcards, or else None.
+    """
 
     source: str
     value: str
@@ -62,7 +68,7 @@ class Redirection(Struct, frozen=True):
 
 
 def parse(line: str) -> list[Command | Redirection]:
-    """Return the parts of a line in the order in which they are written, or raise `Unsupported`."""
+    """Return a shell command line's commands and redirections in order, or raise `Unsupported`."""
     if not line.replace("\n", "").replace("\t", "").isprintable():
         raise Unsupported
     source = f"{line.strip()}\n".encode()
@@ -111,7 +117,7 @@ def _list(node: Node, source: bytes) -> Iterator[Command | Redirection]:
 
 
 def _spaced(nodes: list[Node], source: bytes) -> list[Node]:
-    """Return the nodes of one line, after checking that only spaces separate them."""
+    """Return the syntax tree `nodes` unchanged. Raise `Unsupported` unless only spaces separate them."""
     for left, right in pairwise(nodes):
         gap = source[left.end_byte : right.start_byte].decode()
         if not (_SPACE.fullmatch(gap) or (not gap and source.startswith(b">", right.start_byte))):
@@ -129,7 +135,11 @@ def _redirection(text: str) -> Iterator[Redirection]:
 
 
 def _here_document(node: Node, source: bytes) -> Iterator[Command | Redirection]:
-    """Accept a here-document whose delimiter is quoted, so that the shell expands nothing in it."""
+    """Yield the redirections that follow a here-document's `<<'END'` on the same line.
+
+    Raise `Unsupported` if the delimiter is not quoted, because the shell would then expand the document's
+    text.
+    """
     if not _HERE_DOCUMENT.fullmatch(_text(node, source)) or not source.startswith(b"\n", node.end_byte):
         raise Unsupported
     first_line = _spaced(node.children[1:-2], source)

@@ -1,6 +1,7 @@
 """Standing approvals: the answer "always" allows the same request in every later task of the queue.
 
-An answer cannot be changed, so a note on the question's task revokes it. Retention deletes both together.
+Answers cannot be edited, so a revocation is stored as a note with a fixed text on the task that asked the
+question. When that task's retention period ends, the answer and the note are deleted together.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ from tessera.swarm.runners.permissions import ALWAYS
 
 
 def granted(store: Tessera, queue: str | None = None, text: str | None = None) -> list[Question]:
-    """Return the standing approvals that are not revoked. `text` selects those for one question."""
+    """Return the permission questions that were answered with "always" and have not been revoked.
+
+    If `text` is given, return only the questions with exactly that text.
+    """
     return [
         question
         for question in _questions(store, queue)
@@ -27,12 +31,15 @@ def granted(store: Tessera, queue: str | None = None, text: str | None = None) -
 
 
 def revoke(store: Tessera, question_id: str) -> list[Question]:
-    """Revoke a standing approval and any duplicates of it, and return those that were in effect."""
+    """Revoke the "always" answer to a question, and to identical questions in the same queue.
+
+    Return the questions whose answers were revoked.
+    """
     given = store.question(question_id)
     if decision_of(given) != ALWAYS:
         raise InvalidRequest(
-            f'question {question_id} was not answered with "{ALWAYS}": `tessera questions always` lists'
-            " the answers that can be revoked"
+            f'nothing to revoke: question {question_id} was not answered with "{ALWAYS}".'
+            " `tessera questions always` lists the answers that can be revoked"
         )
     revoked = granted(store, given.queue, given.question)
     for question in revoked:

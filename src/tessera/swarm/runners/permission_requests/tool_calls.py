@@ -33,7 +33,10 @@ _CODEX_EDIT_TITLE: Final = "Edit files"
 
 
 class ToolCall(Struct):
-    """What is known about a tool call. A permission request may consist of nothing but the call's id."""
+    """The details of an agent's tool call, accumulated from the agent program's messages.
+
+    They must be accumulated because a permission request may contain only the call's id.
+    """
 
     kind: str = "other"
     title: str = ""
@@ -45,7 +48,7 @@ class ToolCall(Struct):
     allowed: Request | None = None
 
     def merge(self, update: Any) -> None:
-        """Add the fields of an ACP `tool_call`, `tool_call_update` or permission request."""
+        """Update this record from an Agent Client Protocol tool call message or permission request."""
         if update.kind not in (None, "other"):
             self.kind = update.kind
         self.title = update.title or self.title
@@ -61,12 +64,16 @@ class ToolCall(Struct):
         self.texts = texts or self.texts
 
     def allow(self, request: Request) -> None:
-        """Record that a request for this call was allowed."""
+        """Remember that `request` was allowed, in case opencode asks again about the same tool call."""
         if request.kind != "other" and _OPENCODE_DIRECTORY_FIELDS & self.raw_input.keys():
             self.allowed = request
 
     def is_allowed(self, request: Request) -> bool:
-        """Return True for a second request: opencode asks about a directory, then about the same action."""
+        """Return True if the same request was already allowed for this tool call.
+
+        opencode can ask twice about one action: first for access to its directory, then for the action
+        itself.
+        """
         return self.allowed is not None and self.allowed.key == request.key
 
     def _merge_input(self, given: dict[str, Any]) -> None:
@@ -76,7 +83,7 @@ class ToolCall(Struct):
             self.raw_input["command"] = earlier  # Codex's adapter has left it quoted
 
     def request(self, worktree: str) -> Request:
-        """Return the request to perform this call."""
+        """Return the permission request that describes this tool call, with paths relative to `worktree`."""
         root, raw = Path(worktree).resolve(), self.raw_input
         kind, name = self.kind, self.name
         if kind == "execute" and not name.startswith("mcp__") and raw.keys() == _CODEX_MCP_FIELDS:
@@ -120,7 +127,11 @@ class ToolCall(Struct):
         return tuple(dict.fromkeys(shown(resolve(root, path), root) for path in named if path))
 
     def _names_every_change(self, files: tuple[str, ...]) -> bool:
-        """Codex names the target of a move only in a diff, and leaves out a diff that is very large."""
+        """Return True if `files` is known to list every file that this tool call changes.
+
+        Codex gives the destination of a move only in the diff, and it omits very large diffs. If a diff is
+        missing, the list may be incomplete.
+        """
         if self.title == _CODEX_EDIT_TITLE and len(dict(self.diffs)) < len(set(self.locations)):
             return False
         return bool(files)
@@ -137,7 +148,7 @@ def _name_in(meta: Any) -> str:
 
 
 def _command(raw: Any) -> str:
-    """Return a command without the system shell that the program wrapped it in."""
+    """Return a tool call's command as a string, without a wrapper such as `bash -lc '...'`."""
     argv = raw
     if isinstance(raw, str):
         words = _words(raw)

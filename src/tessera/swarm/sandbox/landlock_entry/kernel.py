@@ -56,7 +56,7 @@ def landlock_abi() -> int:
 
 
 def create_ruleset(rights: int, scopes: int) -> int:
-    """Return the descriptor of a ruleset that denies these file system rights and has these scopes."""
+    """Create a Landlock ruleset that denies `rights` by default and has `scopes`. Return its fd."""
     attributes = struct.pack("=QQQ", rights, 0, scopes)
     return call("syscall", _CREATE_RULESET, attributes, len(attributes), 0)
 
@@ -73,7 +73,7 @@ def restrict_self(ruleset: int) -> None:
 
 
 def forbid_new_privileges() -> None:
-    """Keep this process and its descendants from gaining privileges, as setuid programs would."""
+    """Prevent this process and its descendants from gaining privileges, for example through setuid."""
     call("prctl", _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 
 
@@ -83,7 +83,7 @@ def drop_capabilities() -> None:
 
 
 def become_subreaper() -> None:
-    """Become the parent of every descendant that loses its own."""
+    """Make this process adopt its orphaned descendants (`PR_SET_CHILD_SUBREAPER`)."""
     call("prctl", _PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 

@@ -45,7 +45,10 @@ def main(arguments: list[str]) -> int:
 
 
 def _ruleset(abi: int, rules: list[str]) -> int:
-    """Create a ruleset with everything that this version of the ABI can restrict."""
+    """Create a Landlock ruleset from `KIND:PATH` rules, and return its file descriptor.
+
+    The ruleset denies all other access that version `abi` of Landlock can restrict.
+    """
     handled = _ALL
     handled &= ~kernel.IOCTL_DEV if abi < kernel.ABI_IOCTL_DEV else _ALL
     handled &= ~kernel.RESOLVE_UNIX if abi < kernel.ABI_RESOLVE_UNIX else _ALL
@@ -69,7 +72,10 @@ def _ruleset(abi: int, rules: list[str]) -> int:
 
 
 def _allow_reopening(ruleset: int, stream: int, handled: int) -> None:
-    """Make a path such as /dev/stdout work if the stream is a file or a terminal."""
+    """Add a rule that lets the command reopen a standard `stream`, for example as `/dev/stdout`.
+
+    Landlock would otherwise deny this if the stream is a terminal or a file outside the sandbox.
+    """
     if os.isatty(stream):
         rights = _RIGHTS[DEVICE]
     elif not stat.S_ISREG(os.fstat(stream).st_mode):

@@ -4,7 +4,7 @@ Tessera ends a command by killing its group, and so does the watchdog when a wor
 process namespace that would end the rest, so three processes are involved:
 
 - The original process stays in the group and exits as the command does. If the command leaves processes
-  running, a copy of it stays behind.
+  running, the original process first forks a copy of itself, which stays in the group.
 - Its child, the reaper, leaves the group and adopts all orphans. It kills them when the original process and
   its copy are gone.
 - The reaper's child rejoins the group and becomes the command. Only this process is confined.
@@ -27,7 +27,10 @@ _FOR_COMMAND = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}  #
 
 
 def fork() -> None:
-    """Start the reaper. Return only in the process that is to become the command."""
+    """Fork twice, creating the reaper (which adopts and kills orphans) and the process to sandbox.
+
+    This function returns only in the process to sandbox. The other two exit when their work is done.
+    """
     group = os.getpgrp()
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _FOR_COMMAND)
     (lifeline, held), (reports, report) = os.pipe(), os.pipe()
@@ -67,7 +70,10 @@ def _exit_like_command(reaper: int, reports: int) -> None:
 
 
 def _supervise(command: int, lifeline: int, report: int, listener: int | None) -> None:
-    """Reap descendants until there are none, or until they must be killed."""
+    """Reap descendants until none are left, or until the caller should kill the remaining ones.
+
+    That is when the `lifeline` pipe closes (the original process has died), or 2 seconds after SIGTERM.
+    """
     signals, wakeup = os.pipe2(os.O_NONBLOCK)
     os.closerange(0, 3)
     signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
@@ -87,7 +93,10 @@ def _supervise(command: int, lifeline: int, report: int, listener: int | None) -
 
 
 def _reap(command: int, report: int) -> bool:
-    """Reap the children that have exited, and report the command's exit. Return True if any remain."""
+    """Reap exited children, and return True if any children are still running.
+
+    If the process `command` has exited, write its exit code to the pipe `report`.
+    """
     code, has_children = None, True
     try:
         while (exited := os.waitpid(-1, os.WNOHANG))[0]:
@@ -101,7 +110,10 @@ def _reap(command: int, report: int) -> bool:
 
 
 def _kill_descendants() -> None:
-    """Kill one generation after the other. A child's id cannot be reused before it is reaped."""
+    """Kill all descendants, by killing direct children until no more orphans are adopted.
+
+    Killing only direct children is safe, because their process ids cannot be reused until they are reaped.
+    """
     while True:
         try:
             os.waitpid(-1, os.WNOHANG)

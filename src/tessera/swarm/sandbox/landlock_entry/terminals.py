@@ -1,9 +1,10 @@
 """Let a confined process open the pseudo-terminals that it creates, but no others.
 
-Landlock can only grant all of /dev/pts, which would let a command read what the user types in any terminal.
-So /dev/pts stays denied, and a seccomp filter reports each `open` with the flags that `openpty` uses. If the
-caller holds the terminal's master, the reaper opens the terminal for it. Every other call continues, and
-Landlock decides. The filter therefore only adds access: a process gains nothing by avoiding it.
+Landlock can only grant access to all of /dev/pts, which would let a command read what the user types in any
+terminal. So /dev/pts stays denied, and a seccomp filter intercepts each `open` call that has the flags used
+by `openpty`. If the calling process holds the terminal's master side, the unconfined supervising process
+(`reaper.py`) opens the terminal on its behalf. All other calls proceed, subject to Landlock. The filter only
+adds access, so a process gains nothing by evading it.
 """
 
 import ctypes
@@ -30,9 +31,10 @@ _DIRECTORY = b"/dev/pts/"
 
 
 def listen() -> int | None:
-    """Install the filter for this process and its descendants.
+    """Install a seccomp filter that intercepts attempts to open a pseudo-terminal.
 
-    Return the descriptor to `serve`, or None if this system does not support the filter.
+    The filter applies to this process and its descendants. Return the file descriptor to pass to `serve`, or
+    None if this system does not support the filter.
     """
     if (machine := _MACHINES.get(os.uname().machine)) is None:
         return None
@@ -58,7 +60,7 @@ def listen() -> int | None:
 
 
 def serve(listener: int) -> None:
-    """Respond to one reported call."""
+    """Handle one `open` system call that the seccomp filter behind `listener` has intercepted."""
     buffer = ctypes.create_string_buffer(_NOTIFICATION.size)
     try:
         kernel.call("ioctl", listener, _RECEIVE, buffer)
@@ -71,7 +73,10 @@ def serve(listener: int) -> None:
 
 
 def _open_for(listener: int, request: int, thread: int, path_address: int, flags: int) -> bool:
-    """Complete a call if it opens a terminal whose master the caller holds. Return True if it does."""
+    """Open a pseudo-terminal on behalf of the sandboxed `thread`. Return True on success.
+
+    Return False unless the intercepted `open` call is for a terminal whose master side that thread holds.
+    """
     try:
         with open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:
             path = os.pread(memory.fileno(), len(_DIRECTORY) + 8, path_address).partition(b"\0")[0]
