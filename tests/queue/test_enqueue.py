@@ -224,7 +224,7 @@ def test_two_briefs_under_one_id_are_rejected(harness: StoreHarness) -> None:
 
     refusal = refused(harness, "invalid_request", harness.store.enqueue_batch, [first, first, other])
 
-    assert refusal.detail == "tasks[2]: task_id: tasks[0] has the same id but a different brief"
+    assert refusal.detail == "tasks[2]: task_id: tasks[0] has the same id but a different brief (input)"
     assert harness.store.enqueue_batch([first, {**first, "brief": {"n": 1.0}}]) == ["a", "a"]
 
 

@@ -88,7 +88,7 @@ def test_only_parked_tasks(harness: StoreHarness) -> None:
     resumed = harness.parked().task_id
     harness.store.resume(resumed, 1)
     error = refused(harness, "invalid_state", harness.store.resume, resumed, 2)
-    assert error.detail == "the task is not parked: it was already resumed (park 1)"
+    assert error.detail == "the task is not parked: it was already resumed and needs no further answer"
 
 
 def test_a_park_whose_time_is_up(harness: StoreHarness) -> None:

@@ -149,9 +149,15 @@ def test_a_proof_is_checked_without_tessera(proved: Path, language: str) -> None
         + "\nFAILED the result of t300 with token 1 matches no receipt\n",
     )
     changed.write_text(root.read_text().replace("\n599\n", "\n598\n"))
-    assert run_verifier(proof, "--root", changed) == (1, "FAILED the root is not signed with this key\n")
+    assert run_verifier(proof, "--root", changed) == (
+        1,
+        "FAILED the root's signature does not match the public key\n",
+    )
     # An empty --key, such as an unset variable, must not fall back to the key in the proof.
-    assert run_verifier(proof, "--key", "") == (1, "FAILED the root is not signed with this key\n")
+    assert run_verifier(proof, "--key", "") == (
+        1,
+        "FAILED the root's signature does not match the public key\n",
+    )
 
 
 def test_verify_compares_kept_roots(proved: Path) -> None:

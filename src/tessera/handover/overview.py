@@ -1,4 +1,8 @@
-"""The `overview` and `handover` operations: task summaries, and the context of one task."""
+"""The `overview` and `handover` operations.
+
+`overview` lists task summaries. `handover` returns the notes, questions, instructions and checkpoint that a
+task's next worker receives.
+"""
 
 from __future__ import annotations
 

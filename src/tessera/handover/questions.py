@@ -165,7 +165,7 @@ def _get_question(tx: Transaction, caller: Caller, question_id: str) -> tuple[Qu
 def _name_of(tx: Transaction, caller: Caller) -> str | None:
     """Return the name of the caller's API key, or the key's id if the key has no name.
 
-    The store's owner has no key, and may have no name either.
+    For a caller without a key (the store's owner), return `caller.name`, which may be None.
     """
     if caller.key_id is None:
         return caller.name

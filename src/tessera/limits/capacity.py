@@ -1,8 +1,11 @@
-"""Decide whether a lock, a limit, a pause or a reservation blocks a task group.
+"""Decide whether tasks are blocked by a lock, a limit, a pause or a reservation.
 
-A task group is a set of tasks with the same queue, kind, effect class, priority and resources. A reservation
-keeps a resource free for an earlier task that needs to lock it. The code that claims tasks and the code that
-counts blocked tasks both use this module, so the two always agree.
+A reservation keeps a resource free for an earlier task that is waiting to lock it. Tasks are checked a group
+at a time: a task group is a set of tasks with the same queue, kind, allowed side effects, priority and
+resources.
+
+The code that claims tasks and the code that counts blocked tasks both use this module, so the two always
+agree.
 """
 
 from __future__ import annotations
@@ -33,8 +36,8 @@ Group = TypeVar("Group", bound=GroupRow)
 class Hold(Struct, frozen=True):
     """The reason why some tasks cannot start: they must wait for `resource`.
 
-    `mark` says which tasks must wait. For example, `ALONE` means the tasks that need an exclusive lock on the
-    resource (see `resources.py`).
+    `mark` is the access mode that is blocked. For example, with `ALONE`, the tasks that need an exclusive
+    lock on the resource must wait.
     """
 
     resource: str
@@ -44,32 +47,35 @@ class Hold(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The value for the `held` column of the blocked task groups. It names what they wait for.
+        """A string that names what the blocked tasks wait for, stored in the `held` column.
 
-        A group that only needs to share `db` gets the key `db`. Every other group joins a waiting list, and
-        so does any group that a reservation blocks. A list's key is `resource*mark`, such as `db*!`. Each
-        list is kept in claim order.
+        Tasks that wait for shared use of the resource `db` get the key `db`. All other tasks wait in an
+        ordered list, whose key adds `*` and the access mode: `db*!` for an exclusive lock on `db`. Tasks that
+        are blocked by an earlier task's pending lock always wait in an ordered list.
         """
         return self.resource if self.mark == TOGETHER and not self.after else f"{self.resource}*{self.mark}"
 
     @property
     def needle(self) -> str:
-        """The search text that finds the blocked tasks in the `uses` column, such as `,"+db"`.
+        """The substring to search for in the `uses` column, such as `,"+db"`.
 
-        The text starts with a comma. The query replaces the column's opening `[` with a comma, so that the
-        first entry can match too.
+        A task whose column contains the substring needs the unavailable resource. The query replaces the
+        column's opening `[` with a comma, so that the first entry can match too.
         """
         return "," + json_text((INSIDE if self.mark == USED_INSIDE else self.mark) + self.resource)
 
 
 class Capacity:
-    """The usage and reservations of one queue, loaded on demand within a transaction."""
+    """The state of one queue's limits and locks, used to decide which tasks may start.
+
+    The state of each resource is loaded on demand and is valid for one transaction.
+    """
 
     def __init__(self, tx: Transaction, queue: QueueRow, *, claims: SharedResources | None = None) -> None:
-        """Load the queue's state.
+        """Load the queue's limits, and the current usage of the queue and of each task kind.
 
-        A claim passes the shared resources of its transaction as `claims`. Rows then stay locked until the
-        transaction ends.
+        To claim tasks, pass `claims`: the transaction's cache of the resources whose limits span all queues.
+        The rows that are read then stay locked until the transaction ends. Omit `claims` for read-only use.
         """
         locking = claims is not None
         self.shared = claims or SharedResources(tx)
@@ -115,15 +121,18 @@ class Capacity:
         return new
 
     def usage(self, row: LimitStateRow) -> Usage:
-        """Return the usage of a resource's row. Call `shared.read` on the resource first."""
+        """Return the `Usage` of the resource that `row` describes.
+
+        First load the resource's usage in other queues, with `self.shared.read`.
+        """
         known = self.usages.get(("", row.resource))
         return known or usage_of(self._tx, self.rules, row, self.shared.usages.get(row.resource))
 
     def free(self, groups: Sequence[Group]) -> list[Group]:
         """Return the task groups whose first task may start. Call `read` on the groups first.
 
-        If one `Hold` blocks many groups, add it to `skipped`. Later queries then leave out the groups that it
-        blocks.
+        As a side effect, a cause that blocks many of the groups (such as one locked resource) is added to
+        `self.skipped`, so that later queries can filter out those groups in SQL.
         """
         holds = [self.hold(group) for group in groups]
         blocking = Counter(hold for hold in holds if hold is not None)
@@ -140,9 +149,9 @@ class Capacity:
         return json_text([(hold.needle, hold.after) for hold in self.skipped]) if self.skipped else None
 
     def hold(self, group: GroupRow) -> Hold | None:
-        """Return what blocks the first task of a group, or None if nothing does.
+        """Return the reason why the next task in `group` cannot start, or None if it can.
 
-        Call `read` on the group first.
+        Also return None if the group has no ready task. Call `read` on the group first.
         """
         if group.head is None:
             return None
@@ -152,20 +161,24 @@ class Capacity:
         return self._hold(name, mark, NEVER_US, rank) if rank < group.head else None
 
     def last_admitted(self, uses: str) -> str:
-        """Return the rank (position in claim order) of the first reservation that conflicts with `uses`.
+        """Return the last position in claim order at which a task that needs `uses` may start.
 
-        Tasks that come later and need these resources must wait behind it. Return `LAST` if no
-        reservation is in the way. Call this only if the resources themselves are available.
+        The cutoff is the position of the first task that is waiting for a conflicting lock, because later
+        tasks must not overtake that task. Return `LAST` if there is no cutoff. Call this only if the
+        resources themselves are available.
         """
         return self._first_request(uses)[0]
 
     def opens_at(
         self, targets: Sequence[tuple[str, Target]], tried: Mapping[Target, Usage] | None = None
     ) -> int:
-        """Return the earliest time at which all of `targets` allow a task to start, or 0 for now.
+        """Return the earliest time at which the limits on all of `targets` let a task start.
 
-        A target is the queue, a kind or a resource. To ask what would happen if more tasks started, pass
-        simulated usage in `tried`. Targets that are missing from `tried` use their real usage.
+        Return 0 if a task may start immediately. Each entry pairs an access mode (such as shared or
+        exclusive) with the queue, a task kind or a resource.
+
+        To ask what would happen if more tasks started, pass simulated usage in `tried`. Targets that are
+        missing from `tried` use their real usage.
         """
         latest = 0
         for mark, target in targets:
@@ -174,7 +187,7 @@ class Capacity:
         return latest
 
     def blocked_kinds(self) -> list[str]:
-        """Return the kinds that are paused or at their limit."""
+        """Return the task kinds that are paused or have reached their concurrency or rate limit."""
         return sorted(
             target[0] for target in self.usages if target[0] and self.opens_at([(TOGETHER, target)])
         )
@@ -198,27 +211,25 @@ class Capacity:
     def _hold(self, name: str, mark: str, until: int, after: str = "") -> Hold:
         """Build the `Hold` that makes tasks wait for the resource `name`.
 
-        The mark needs care when `name` is a parent, such as `src` for `src/api`:
-
-        - If `src` is locked, no task can use `src/api` in any way. All of them wait under the mark
-          `USED_INSIDE`.
-        - If `src` is paused, only the tasks that lock `src/api` must wait. They keep the mark `INSIDE`.
+        The access mode `mark` is kept, with one exception. While a parent resource such as `src` is locked,
+        tasks that want to lock `src/api` (`INSIDE`) are blocked just like tasks that want to share it
+        (`USED_INSIDE`). Both are then recorded as `USED_INSIDE`.
         """
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:
-        """Return True if a query can safely skip every task group that contains the text `hold.needle`.
+        """Return True if a text search for `hold.needle` matches only tasks that are blocked.
 
-        This is unsafe for the mark `INSIDE`, because the text also matches groups that may start. For
-        example, a pause on `src` blocks a task that locks `src/api`, but not a task that shares it. Yet both
-        tasks have `/src` in their `uses` column.
+        The search is too broad when a parent resource blocks only the locks on its children (`INSIDE`). For
+        example, pausing `src` blocks a task that locks `src/api`. A task that merely shares `src/api` may
+        start, but it has the same `/src` entry in its `uses` column.
         """
         return hold.mark != INSIDE
 
 
 def used_by(uses: str) -> list[tuple[str, Target]]:
-    """Return a (mark, target) pair for each resource in a task's `uses` column.
+    """Decode a task's `uses` column into (access mode, key in `Capacity.usages`) pairs.
 
-    The mark says how the task uses the resource. The target is the resource's key in `Capacity.usages`.
+    For example, an exclusive lock on `db` becomes `("!", ("", "db"))`.
     """
     return [(mark, ("", name)) for mark, name in resources.marked(uses)]

@@ -29,7 +29,7 @@ from tessera.storage.port import Transaction
 
 
 class Pause(Struct, frozen=True):
-    """A pause on a queue, a kind or a resource."""
+    """A temporary ban on starting the tasks of a queue, a task kind or a resource."""
 
     queue: int
     resource: str
@@ -40,9 +40,10 @@ class Pause(Struct, frozen=True):
 
 
 def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineLimit) -> QueueLimit:
-    """Set the concurrency and rate limits of a queue, a kind or a resource.
+    """Set the concurrency and rate limits of a queue, a task kind or a resource.
 
-    Omit both numbers to remove the limit. A limit applies to new claims only, so existing leases continue.
+    Omit both `at_once` and `per_minute` to remove the limit. A limit applies to new claims only, so existing
+    leases continue.
     """
     grants.require_admin(caller)
     _check_single_target(request.kind, request.resource)
@@ -89,11 +90,11 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 
 
 def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: PauseStarts) -> PausedStarts:
-    """Stop the tasks of a queue, a kind or a resource from starting for a number of seconds.
+    """Stop the tasks of a queue, a task kind or a resource from starting for a number of seconds.
 
     Use this when a provider reports a rate limit. Existing leases continue. Only an admin key can shorten a
-    pause, or end it with 0. For other keys, a shorter pause has no effect. The pause of a shared resource
-    applies to all queues.
+    pause, or end it with `seconds` set to 0. For other keys, a shorter pause has no effect. If the resource
+    has a shared limit, the pause applies to all queues.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     _check_single_target(request.kind, request.resource)
@@ -148,10 +149,10 @@ def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
 
 
 def lock_for_release(tx: Transaction, task: TaskRow, targets: list[tuple[str, str]]) -> None:
-    """Lock the rows that a release with a pause changes, in the same order as a claim. Call before `planned`.
+    """Lock the database rows that change when a worker releases `task` and asks for a pause.
 
-    A claim locks a task group, and then its resources by name. A release that began with the paused resource
-    could deadlock with it on PostgreSQL.
+    Call this before `planned`, which reads those rows. To avoid a deadlock with a claim on PostgreSQL, the
+    rows are locked in the order that a claim uses: the task's group, then the resources by name.
     """
     paused = {resource for _, resource in targets if resource}
     if paused and task.uses is not None:
@@ -284,7 +285,8 @@ def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     queue = tasks.accessible_queue(tx, caller, name)
     if queue.workspace_id is not None:
         raise Forbidden(
-            "this queue belongs to a workspace, so limits do not apply: agents get its tasks with claim-next"
+            "limits and pauses are not supported for a queue that belongs to a workspace (a tenant that "
+            "uses lite claims)"
         )
     return queue
 

@@ -3,8 +3,8 @@
 A ready task reserves each lock that it needs by storing a *lock request*. Tasks that come later in claim
 order cannot start if they would conflict with that lock.
 
-A request is active only while two conditions hold: the requesting task is not paused, and some worker is
-claiming tasks of that kind and effect class. So a task that no worker accepts reserves nothing.
+A request is active only while the requesting task is not paused, and some worker is claiming tasks of the
+same kind and effect class (allowed side effects). So a task that no worker accepts reserves nothing.
 
 Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
 """
@@ -47,7 +47,7 @@ class Requesting(Protocol):
 
 
 class Moment(Struct, frozen=True):
-    """A queue and the current time."""
+    """Parameters for SQL statements that need only a queue and the current time."""
 
     queue: int
     now: int
@@ -70,9 +70,9 @@ def rank(task: TaskRow) -> str:
 
 
 def priority_rank(priority: int) -> str:
-    """Encode a priority as the prefix of a `rank` string.
+    """Encode a priority as the prefix of a task's sort key (see `rank`).
 
-    Higher priorities sort first. So if a rank sorts before this prefix, its task has a higher priority.
+    Higher priorities get smaller prefixes, so that they sort first.
     """
     return f"{PRIORITY_MAX - priority:04}"
 
@@ -99,9 +99,10 @@ class Reservations:
         self._first: dict[str, str] = {}  # by marked resource
 
     def note_claim(self, lanes: Collection[int]) -> None:
-        """Record that a worker is claiming tasks from these lanes, which activates their lock requests.
+        """Record that a worker is claiming tasks from `lanes`.
 
-        A lane is one combination of queue, kind and effect class.
+        A lane holds a queue's tasks of one kind and effect class. A task that waits for a lock blocks later
+        tasks only while some worker is claiming from its lane.
         """
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
@@ -111,25 +112,25 @@ class Reservations:
     def read(self, used: Iterable[tuple[str, str]]) -> None:
         """Load the lock requests that could block tasks from using these resources.
 
-        `used` holds (mark, resource name) pairs. The mark says how a task uses the resource: `ALONE`, for
-        example, means an exclusive lock.
+        `used` holds (access mode, resource name) pairs, such as `(ALONE, "db")` for an exclusive lock on
+        `db`.
         """
         if self._requesting:
             wanted = {conflict for mark, name in used for conflict in _conflicting(mark, name)}
             self._read(sorted(wanted - self._first.keys()))
 
     def first(self, mark: str, name: str) -> str:
-        """Find the first lock request that blocks the use of resource `name`, and return its `rank`.
+        """Return the claim-order position of the first task waiting for a conflicting lock on `name`.
 
-        Return `LAST` if there is none. `mark` says how a task wants to use the resource, such as shared or
-        locked. Call `read` with the same mark and name first.
+        The conflict is with the access mode `mark`, such as shared or exclusive. Return `LAST`, which sorts
+        after every position, if no task conflicts. Call `read` with the same mode and name first.
         """
         return (
             min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
         )
 
     def write(self) -> None:
-        """Save the claims recorded by `note_claim`."""
+        """Save when workers last claimed from each lane, as recorded by `note_claim`."""
         due = self._tx.now + CLAIM_RECORD_US
         for lane in self._requesting:
             if lane.lane in self._claimed and (lane.claimed_until or 0) <= due - CLAIM_REFRESH_US:
@@ -155,15 +156,15 @@ def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
 
 
 def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
-    """Remove the lock requests of tasks that were leased and now hold their locks."""
+    """Remove newly leased tasks from the wait lists of the locks that they now hold."""
     if requests := [_Request(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]:
         tx.save_any("remove_lock_requests", requests)
 
 
 def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
-    """Remove the lock requests of ready tasks, because the tasks are about to end or be edited.
+    """Cancel the pending lock requests of ready tasks that are about to end or be edited.
 
-    Other tasks that waited behind these requests become visible to claims again.
+    Tasks that had to wait behind these requests can then be claimed again.
     """
     locked: dict[int, set[str]] = {}
     for task in tasks:
@@ -193,10 +194,10 @@ def recheck(tx: Transaction, queue: int) -> None:
 
 
 def recheck_from(tx: Transaction, queue: int, other: int) -> None:
-    """Schedule `recheck` for a queue after a change in the queue `other`.
+    """Make `queue` recheck its tasks that wait for a lock, after a change in the queue `other`.
 
-    This adds a timer in a row that only `other` sets, because locking the resources of two queues could
-    deadlock on PostgreSQL.
+    Updating the resource rows of two queues in one transaction could deadlock on PostgreSQL. So this only
+    sets a timer that is due immediately, in a row that is specific to this pair of queues.
     """
     tx.write("note_lane_claimed", queue=queue, resource=f"{LANE}queue {other}", due=tx.now)
     tx.alarm(queue, tx.now)
@@ -210,8 +211,9 @@ def _locks(task: Requesting) -> list[tuple[str, str]]:
 
 
 def _conflicting(mark: str, name: str) -> tuple[str, ...]:
-    """Return the keys of the lock requests that would block a task from using resource `name`.
+    """Return the lock requests that conflict with using resource `name` in access mode `mark`.
 
-    `mark` says how the task uses the resource: `ALONE`, for example, means an exclusive lock.
+    Every use of `db` conflicts with a request to lock `db` (`!db`). An exclusive lock on `db` also conflicts
+    with a request to lock one of its children (`/db`).
     """
     return (ALONE + name, INSIDE + name) if mark == ALONE else (ALONE + name,)

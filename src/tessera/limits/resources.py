@@ -1,6 +1,6 @@
 """Encode and decode the resources in a task's `uses` column.
 
-Each name starts with a *mark*, one character that says how the task uses the resource:
+Each name starts with a *mark*, one character that gives the task's access mode:
 
 - `+db`: the task shares `db` with other tasks.
 - `!db`: the task needs an exclusive lock on `db`.
@@ -42,10 +42,7 @@ def encode(uses: Sequence[str], alone: Sequence[str]) -> str | None:
 
 @lru_cache(maxsize=4_096)
 def marked(uses: str) -> tuple[tuple[str, str], ...]:
-    """Decode a `uses` column into (mark, name) pairs.
-
-    The mark says how the resource is used, such as shared or locked.
-    """
+    """Decode a `uses` column into (access mode, name) pairs, such as `("+", "db")` for shared use."""
     stored = [(entry[0], entry[1:]) for entry in msgspec.json.decode(uses, type=list[str])]
     locked_inside = {ancestor for mark, name in stored if mark == ALONE for ancestor in _ancestors(name)}
     return tuple(
@@ -59,7 +56,10 @@ def has_lock(uses: str | None) -> bool:
 
 
 def named(uses: str | None, mark: str) -> list[str]:
-    """Return the resources in a `uses` column that have the given mark, such as `TOGETHER` for shared use."""
+    """Return the names of the resources that a `uses` column lists with the access mode `mark`.
+
+    For example, `TOGETHER` selects the resources that the task shares, and `ALONE` those that it locks.
+    """
     return [] if uses is None else [name for name_mark, name in marked(uses) if name_mark == mark]
 
 

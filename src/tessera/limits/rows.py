@@ -7,7 +7,7 @@ from tessera.queue.rows import ReadyRow
 
 
 class GroupedRow(ReadyRow, frozen=True):
-    """The first task of a task group, with enough extra data to claim it without searching further."""
+    """The next task to claim among those that use resources, with its resources' current usage."""
 
     task_group: int
     is_second: int  # 1 if a task without resources comes first
@@ -15,7 +15,10 @@ class GroupedRow(ReadyRow, frozen=True):
 
 
 class GroupRow(Row, frozen=True):
-    """A task group: the tasks that have the same queue, kind, effect class, priority and resources."""
+    """A task group: similar tasks, whose limits and locks can be checked all at once.
+
+    The tasks have the same queue, kind, effect class (allowed side effects), priority and resources.
+    """
 
     task_group: int
     lane: int
@@ -26,7 +29,7 @@ class GroupRow(Row, frozen=True):
 
 
 class WaitingGroup(GroupRow, frozen=True):
-    """A task group that contains a ready task."""
+    """A group of similar tasks, at least one of which is ready and waiting to be claimed."""
 
     since: int  # when its first task became ready
 
@@ -34,7 +37,8 @@ class WaitingGroup(GroupRow, frozen=True):
 class NamedRank(Row, frozen=True):
     """The rank (position in claim order) of the first task that is waiting for a resource.
 
-    `name` identifies the resource or one of its waiting lists. `rank` is None if no task is waiting.
+    `name` is the resource, with an access mode if the query distinguishes shared from exclusive use. `rank`
+    is None if no task is waiting.
     """
 
     name: str
@@ -42,7 +46,7 @@ class NamedRank(Row, frozen=True):
 
 
 class LaneRow(Row, frozen=True):
-    """A lane: one combination of queue, kind and effect class."""
+    """A lane: a queue's tasks of one kind and one effect class (allowed side effects)."""
 
     lane: int
     kind: str
@@ -52,9 +56,9 @@ class LaneRow(Row, frozen=True):
 
 
 class LimitStateRow(Row, frozen=True, array_like=True):
-    """The current usage and pause of a resource, a kind or a whole queue.
+    """The current usage and pause of a resource, a task kind or a whole queue.
 
-    `resource` is empty in the row of a kind or a queue.
+    `resource` is empty in the row of a task kind or a queue.
     """
 
     queue: int
@@ -71,7 +75,7 @@ class LimitStateRow(Row, frozen=True, array_like=True):
 
 
 class LimitRow(Row, frozen=True):
-    """A limit defined for a queue, a kind or a resource."""
+    """A limit defined for a queue, a task kind or a resource."""
 
     queue: int
     kind: str

@@ -1,4 +1,4 @@
-"""Find the limit that applies to a queue, a kind or a resource."""
+"""Find the limit that applies to a queue, a task kind or a resource."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class Rule(Struct, frozen=True, array_like=True):
     per_minute: int | None
 
     def rate_opens_at(self, starts: Starts) -> int:
-        """Return the time at which the rate limit allows another start, or 0 for now."""
+        """Return the time at which the rate limit lets another task start, or 0 if one may start now."""
         if self.per_minute is None:
             return 0
         over = 1 + sum(tasks for _, tasks in starts) - self.per_minute
@@ -43,7 +43,7 @@ UNLIMITED = Rule("", "", None, None)
 
 
 def recent_starts(started: str, now: int) -> Starts:
-    """Decode a `started` column, and return the starts of the last minute."""
+    """Decode a `started` column into (time, tasks started) pairs for the past 60 seconds."""
     return [(at, tasks) for at, tasks in _STARTS.decode(started) if now < at + MINUTE_US]
 
 
@@ -79,7 +79,7 @@ class Rules:
         self._text: str = tx.one("limits_of", queue=queue).value
 
     def of(self, kind: str, resource: str) -> Rule:
-        """Return the limit on a kind or a resource.
+        """Return the limit on a task kind or a resource.
 
         If both arguments are empty, return the limit on the whole queue.
         """

@@ -35,8 +35,9 @@ def define_shared_limit(
 ) -> SharedLimit:
     """Make a resource's concurrency limit, rate limit and pauses apply across all queues.
 
-    Without numbers, only its pauses are shared. Existing leases continue, and count towards the limit. Limits
-    of single queues apply as well. Repeating a definition changes nothing.
+    If `at_once` and `per_minute` are both omitted, only pauses apply across queues. Existing leases continue,
+    and count towards the limit. Each queue's own limits apply as well. Repeating a definition changes
+    nothing.
     """
     _require_admin_of_all_queues(caller)
     row = SharedLimitRow(request.resource, request.at_once, request.per_minute)
@@ -54,7 +55,10 @@ def define_shared_limit(
 def remove_shared_limit(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SharedLimitRef
 ) -> RemovedSharedLimit:
-    """Remove a shared limit. A pause then applies only to the queue in which it was set."""
+    """Remove a limit that applies to a resource across all queues.
+
+    Afterwards, pausing the resource in one queue no longer pauses it in the others.
+    """
     _require_admin_of_all_queues(caller)
     row = next((row for row in tx.all("shared_limits_page") if row.resource == request.resource), None)
     if row is None:
@@ -115,7 +119,10 @@ def _used(name: str, usage: SharedUsage, now: int) -> InUse:
 
 
 def _affected_queues(tx: Transaction) -> list[int]:
-    """Wait for the claims that use the current limits, and return the queues whose tasks use resources."""
+    """Return the queues that have limits or use resources.
+
+    First take the shared-limits lock, which waits for running claims to finish.
+    """
     shared_usage.lock(tx)
     return [queue.queue for queue in tx.all("all_queues") if queue.limited]
 

@@ -1,8 +1,11 @@
-"""Track the usage of the resources that all queues share, and decide which queue's turn it is.
+"""Track the resources whose limits apply across all queues, and share them fairly between queues.
+
+When such a resource is at its limit, the queues that need it wait in line. A `Turn` is one queue's place in
+that line.
 
 A shared resource has no counters of its own. Its usage is the sum of its rows in `limit_states`, one for each
-queue, and it is paused while any of those rows is. Only claims increase that usage, so only claims need to
-exclude each other (see `lock`).
+queue. Pausing it in one queue pauses it in all. Only claims increase the usage, so only claims need to run
+one at a time (see `lock`).
 
 Why: docs/decisions/limits.md#a-shared-limit-adds-up-the-queues-counters
 """
@@ -30,7 +33,7 @@ _ASKED_REFRESH_US: Final = 30 * SECOND_US  # a more recent `asked_at` is not rew
 
 
 class Turn(Struct, frozen=True, array_like=True, order=True):
-    """A queue's place among those that wait for a shared resource. Earlier places sort first."""
+    """A queue's place in the line for a resource that all queues share. Earlier places sort first."""
 
     since: int
     queue: int
@@ -64,10 +67,10 @@ class SharedUsage:
         return copy(self)  # `start` replaces the attributes that it changes
 
     def update(self, row: LimitStateRow) -> None:
-        """Count the leases of a queue's row instead of those in an earlier read of the row.
+        """Update the total lease count from `row`, a fresher read of the usage in one queue.
 
-        On PostgreSQL, a lease can end before the claim locks its own queue's row. That lease must not block
-        a group, because nothing would reopen the group.
+        On PostgreSQL, a lease can end between the two reads. If that lease still counted, tasks would be
+        marked as blocked until it ends, and nothing would ever unblock them.
         """
         if (old := self.rows.get(row.queue)) is not None:
             self.leased += row.leased + row.alone - old.leased - old.alone
@@ -82,7 +85,11 @@ class SharedUsage:
         return bool({*self._users, *self.started_in, *(turn.queue for turn in self.turns)} - {queue})
 
     def opens_at(self, queue: int, mark: str, now: int) -> int:
-        """Return the earliest time at which `queue` can start another task, like `Usage.opens_at`."""
+        """Return the earliest time at which `queue` can start another task that uses the resource.
+
+        `mark` is the task's access mode, such as shared or exclusive. Return 0 if the task may start now.
+        Return `NEVER_US` if a lease must end first, or if other queues are ahead in line.
+        """
         if mark == USED_INSIDE:
             return 0
         if now < self.paused_until:
@@ -97,21 +104,25 @@ class SharedUsage:
         return NEVER_US if ahead >= self._free_slots(now) else 0
 
     def start(self, queue: int, now: int) -> None:
-        """Add one started task to the usage. This ends the turn of the task's queue."""
+        """Count one more task as started in `queue`, and remove `queue` from the waiting line."""
         self.leased += 1
         self.started_in += (queue,)
         self._starts = [*self._starts, (now, 1)]
         self.turns = [turn for turn in self.turns if turn.queue != queue]
 
     def wait(self, queue: int, since: int, now: int) -> None:
-        """Give a queue the place that corresponds to waiting since `since`."""
+        """Put `queue` in the line for this resource, as if it had been waiting since `since`."""
         turn = next((turn for turn in self.turns if turn.queue == queue), Turn(since, queue, now))
         asked_at = turn.asked_at if now < turn.asked_at + _ASKED_REFRESH_US else now
         others = (other for other in self.turns if other.queue != queue)
         self.turns = sorted([*others, Turn(since, queue, asked_at, turn.ends_at)])
 
     def timed_turns(self, now: int) -> list[Turn]:
-        """Return the turns to store. A queue's time runs while a free slot is kept for it."""
+        """Return the line of waiting queues to store, with deadlines for the queues at the front.
+
+        When the resource has spare capacity for a queue, that queue gets `SHARED_TURN_SECONDS` to start a
+        task before it loses its place.
+        """
         free, ends_at = self._free_slots(now), now + SHARED_TURN_SECONDS * SECOND_US
         return [
             structs.replace(turn, ends_at=(turn.ends_at or ends_at) if place < free else 0)
@@ -128,15 +139,16 @@ class SharedUsage:
 
 
 class SharedResources:
-    """The shared resources that a transaction has read, for all of its queues."""
+    """One transaction's cache of the usage of resources whose limits apply across all queues."""
 
     def __init__(
         self, tx: Transaction, require_current: Callable[[Transaction, QueueRow], None] | None = None
     ) -> None:
-        """Start with nothing loaded.
+        """Create an empty cache.
 
-        A claim passes `require_current`, which raises `Overdue` if a queue has an expired lease. Read-only
-        operations omit it. They ignore whose turn it is, because a turn lasts only seconds.
+        To claim tasks, pass `require_current`, which raises `Overdue` if a queue has an expired lease.
+        Read-only operations omit it. The order in which queues wait for a resource is then ignored, because
+        it changes within seconds.
         """
         self._tx = tx
         self._require_current = require_current
@@ -146,7 +158,7 @@ class SharedResources:
         self.has_locked_rows = False  # a claim has locked resource rows of some queue
 
     def read(self, names: Iterable[str]) -> None:
-        """Load the usage of those resources in `names` that are shared."""
+        """Load the usage of each resource in `names` that has a limit across all queues."""
         if not self.rules:
             return
         tx = self._tx
@@ -165,11 +177,14 @@ class SharedResources:
                 self._require_current(tx, tx.one("queue_numbered", queue=queue))
 
     def wait(self, queue: int, blocking: Iterable[str], needed: Iterable[str]) -> None:
-        """Make a queue wait for its turn on the `blocking` resources of a task that uses all of `needed`.
+        """Put `queue` in the waiting line of each resource in `blocking`.
 
-        The queue gets the earliest place that it has on any of `needed`. Otherwise two queues could each wait
-        for a slot that is kept for the other. A queue does not wait for a resource that it has just used,
-        because its workers may now be busy.
+        `needed` lists all resources of the blocked task. The queue joins each line with the earliest waiting
+        time that it already has for any of them. This keeps the lines in the same order, so two queues cannot
+        wait for each other.
+
+        Resources on which the queue has just started a task are skipped, because its workers may now be too
+        busy to use another slot.
         """
         turns = [turn for name in needed if name in self.usages for turn in self.usages[name].turns]
         last = max([self._tx.now, *(turn.since + 1 for turn in turns)])
@@ -179,12 +194,15 @@ class SharedResources:
                 self.usages[name].wait(queue, since, self._tx.now)
 
     def last_asked_at(self, queue: int) -> int:
-        """Return when one of the loaded resources last blocked a claim in the queue, or 0."""
+        """Return when a claim in `queue` last had to wait for a shared resource, or 0 if none waits.
+
+        Only the resources loaded by `read` are considered.
+        """
         turns = (turn for name in self._stored for turn in self._turns(name))
         return max((turn.asked_at for turn in turns if turn.queue == queue), default=0)
 
     def write(self) -> None:
-        """Save the turns that have changed."""
+        """Save each resource's line of waiting queues, if the line has changed."""
         for name, usage in self.usages.items():
             waiting = msgspec.json.encode(usage.timed_turns(self._tx.now)).decode()
             if usage.turns and waiting != self._stored.get(name):
@@ -202,14 +220,17 @@ def apply_to(tx: Transaction, queues: Iterable[QueueRow | None]) -> bool:
 
 
 def lock(tx: Transaction) -> None:
-    """Exclude other claims that may use shared resources. Call this before locking any resource's row."""
+    """Take the database lock that makes claims on shared resources run one at a time.
+
+    Call this before locking any resource's row.
+    """
     tx.one("lock_shared_limits")
 
 
 def wake_waiting_queues(tx: Transaction, names: Sequence[str]) -> None:
-    """Wake the claims of the queues that wait for one of these resources, after leases on them have ended.
+    """Notify the queues that are waiting for the resources in `names` that capacity was freed.
 
-    On D1, which cannot read after a write, those claims notice at their next poll.
+    Cloudflare D1 cannot read after a write, so there the waiting workers notice at their next poll.
     """
     tx.follow_up(partial(_wake, tx, names), exclusive=False)
 

@@ -26,10 +26,10 @@ ACTIVITY: Final = frozenset(
 
 
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return the time at which a queue became idle, or None if no task is claimable.
+    """Return the time since which a queue has had a claimable task but no worker heartbeat.
 
-    A queue is idle while a task is claimable and no worker sends a heartbeat. The queue counts as stalled if
-    it stays idle for long enough and has no recent `ACTIVITY` event, such as a claim.
+    Return None if no task is claimable. The queue counts as stalled if this time is long enough ago and there
+    is no recent `ACTIVITY` event, such as a claim.
     """
     since = _claimable_since(tx, queue, health)
     return None if since is None else max(since, _last_heartbeat(tx, queue, health))
@@ -67,7 +67,7 @@ def _claimable_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int
 
 
 def stalled_queues(tx: Transaction, queues: Iterable[QueueRow], health: Mapping[str, HealthRow]) -> list[str]:
-    """Return the names of the given queues that have been stalled for `STALLED_SECONDS`."""
+    """Return the names of the queues with claimable tasks but no activity for `STALLED_SECONDS`."""
     since = tx.now - STALLED_SECONDS * SECOND_US
     idle = [
         queue

@@ -1,11 +1,13 @@
 """Find the tasks that may start now in a queue that has limits or locks.
 
-Tasks that use resources are read in groups of similar tasks (see `task_groups.py`). A blocked group is
-*closed*, which means that claims skip it. It is *reopened* when it may be able to start again.
+Tasks that use resources are read in *task groups*: sets of similar tasks that need the same resources (see
+`task_groups.py`). A blocked group is *closed*, which means that claims skip it. It is *reopened* when it may
+be able to start again.
 
-A closed group's `held` column says what the group is waiting for. The value is either a resource, such as
-`db`, or a *waiting list*, such as `db*!`. A waiting list keeps its groups in claim order. The last character
-of its name is a mark that says how the groups use the resource (see `resources.py`).
+A closed group's `held` column says what the group is waiting for. The value is usually a resource name, such
+as `db`. Where order matters, as it does for locks, the group joins a *waiting list* that is kept in claim
+order. A list is named after the resource and the access mode, joined by `*`: groups in `db*!` wait for an
+exclusive lock (`!`) on `db`.
 
 Why: docs/decisions/limits.md
 """
@@ -42,11 +44,12 @@ _SCANS_MAX: Final = 3  # scans to fill a batch, once at least one task is found
 
 
 class GroupUpdate(Struct, frozen=True):
-    """The changes that a claim makes to a task group.
+    """The changes that a claim makes to a task group (similar tasks that need the same resources).
 
     Attributes:
-        turn: When the claim took a task from the group. None if it took no task.
-        held: The resource or waiting list that the group now waits for. None if the group is not blocked.
+        turn: The time at which the claim took a task from the group, which sets the round-robin order of
+            groups. None if the claim took no task.
+        held: The `Hold.key` of the resource that now blocks the group. None if the group is not blocked.
     """
 
     task_group: int
@@ -55,7 +58,7 @@ class GroupUpdate(Struct, frozen=True):
 
 
 class Start(Struct, frozen=True):
-    """A task that may start, with the updates to save when it does."""
+    """A task that may start, with the changes to resource usage that starting it will cause."""
 
     task: TaskRow
     group: GroupUpdate | None = None  # None if the task uses no resources
@@ -74,8 +77,9 @@ class Start(Struct, frozen=True):
 def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | None:
     """Find the next task to start, using as few queries as possible.
 
-    This fast path is for queues whose only limits are their own, on resources. Return None if the caller must
-    run the full search, either because the task found is blocked or because another task may come before it.
+    Use this fast path only if all of the queue's limits are on resources, and none is shared with other
+    queues. Return None if the caller must run the full search, either because the task found is blocked or
+    because another task may come before it.
     """
     kinds, effects = filters
     lanes = tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
@@ -115,12 +119,14 @@ def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
 class Scan(Struct, frozen=True):
     """The result of one search for tasks that may start.
 
+    The search reads task groups: sets of similar tasks that need the same resources.
+
     Attributes:
         tasks: The tasks found, in claim order.
-        depth: The maximum number of task groups that the search could return.
+        depth: The maximum number of groups that the search could return.
         whole: True if the search saw every group.
-        cut: The last task read from each group where the search stopped early.
-        floor: A priority that no unread task exceeds. Only the groups in `cut` can have higher ones.
+        cut: The last task read from each group that may have more tasks.
+        floor: The highest priority that an unread task can have, not counting the groups in `cut`.
     """
 
     tasks: list[TaskRow]
@@ -131,14 +137,14 @@ class Scan(Struct, frozen=True):
 
 
 class Reopening(Struct, frozen=True):
-    """A planned update that lets claims see blocked task groups again.
+    """A planned update that marks groups of blocked tasks as worth checking again.
 
     Attributes:
-        key: The resource or waiting list whose groups are reopened.
-        rank: For a waiting list, the last position in claim order to reopen.
-        lanes: A JSON array of the lanes to reopen, or None for all. A lane is one combination of queue,
-            kind and effect class.
-        limit: The maximum number of groups to reopen.
+        key: The `Hold.key` of the resource that the groups were waiting for.
+        rank: If the groups wait in order, only those up to this position in claim order are marked.
+        lanes: A JSON array that restricts the update to some lanes (a queue's tasks of one kind and effect
+            class), or None for all.
+        limit: The maximum number of groups to mark.
     """
 
     queue: int
@@ -148,17 +154,17 @@ class Reopening(Struct, frozen=True):
     limit: int = GROUPS_RECHECKED
 
     def write(self, tx: Transaction) -> None:
-        """Make the task groups visible to claims again."""
+        """Clear the groups' blocked status, so that claims consider their tasks again."""
         tx.save_any("reopen_line" if "*" in self.key else "reopen_held", [self])
 
 
 class Closing(Struct, frozen=True):
-    """A planned update that hides blocked task groups from claims.
+    """A planned update that marks groups of tasks as blocked, so that claims skip them.
 
     Attributes:
-        key: The resource or waiting list that the groups will wait for.
-        needle: Hide only groups whose `uses` column contains this text.
-        after: Hide only groups that come later than this position in claim order.
+        key: The `Hold.key` of the resource that the groups will wait for.
+        needle: Mark only groups whose `uses` column contains this text.
+        after: Mark only groups that come later than this position in claim order.
     """
 
     queue: int
@@ -192,8 +198,9 @@ class StartableTasks:
     def first(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
         """Return up to `limit` tasks that can all start together. Leave out the tasks in `taken`.
 
-        Claims in one transaction share a search if they have the same `filters`. `wanted` is the total number
-        of tasks that those claims ask for.
+        Several claims in one transaction reuse one search if they have the same `filters`. `limit` is the
+        number of tasks for this claim. `wanted` is the total for all of those claims, and sets the size of
+        the search.
         """
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
@@ -215,7 +222,10 @@ class StartableTasks:
         return found
 
     def admits(self, task: TaskRow) -> bool:
-        """Return True if a task that `first` returned may still start, after tasks of other queues have."""
+        """Return True if the limits still allow `task` to start.
+
+        A task that was found earlier can become blocked when the same claim takes tasks from other queues.
+        """
         return self._may_start(task, {})
 
     def waits_for_turn(self) -> bool:
@@ -255,9 +265,9 @@ class StartableTasks:
         )
 
     def write(self) -> None:
-        """Save the new usage and update which task groups claims can see.
+        """Save the new usage of the queue's limits, and record which groups of tasks are blocked.
 
-        Blocked groups are hidden. Groups that were waiting for a resource become visible again if the
+        Later claims skip the blocked groups. Groups that were waiting for a resource are unblocked if the
         resource has spare capacity.
         """
         tx, capacity = self._tx, self._capacity
@@ -283,10 +293,10 @@ class StartableTasks:
         capacity.reservations.write()
 
     def _close(self) -> None:
-        """Update the task groups that this transaction has read.
+        """Save the new status of each group of similar tasks that this transaction has read.
 
-        If a claim took a task from a group, that group moves to the end of the round-robin order. Empty and
-        blocked groups are hidden from later claims.
+        A group from which a task was claimed moves to the end of the round-robin order. Empty and blocked
+        groups are marked, so that later claims skip them.
         """
         marks, lined_up = [], []
         for number, group in sorted(self._groups.items()):
@@ -307,10 +317,10 @@ class StartableTasks:
             self._tx.save_any("line_up_group", lined_up)
 
     def _next_held(self) -> Iterator[Reopening]:
-        """Yield the updates that reopen the next waiting task groups, so that claims can see them.
+        """Yield updates that unblock the next groups of tasks waiting for each available resource.
 
-        Check only the resources whose `more` flag is set. The flag means that groups may still be waiting for
-        the resource. Clear it if none of them can proceed.
+        Only resources with `usage.more` set are checked: this flag means that tasks may still be waiting. The
+        flag is cleared if there is nothing to unblock, unless the resource is in use by other queues.
         """
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
@@ -320,10 +330,10 @@ class StartableTasks:
                 yield from admitted
 
     def _watch_shared(self, filters: Filters) -> None:
-        """Read the shared resources that hold task groups for these filters.
+        """Load the cross-queue resources for which tasks that match `filters` are waiting.
 
-        A lease that ends in another queue reopens no group in this one. Instead, a resource keeps its `more`
-        flag while it waits for other queues, and every claim checks it.
+        When another queue frees such a resource, nothing unblocks the tasks in this queue. So every claim
+        must check whether the resource has become available.
         """
         tx, capacity, queue = self._tx, self._capacity, self._queue.queue
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -346,14 +356,21 @@ class StartableTasks:
         self._watched[lanes] = usages, self._held(usages, lanes)
 
     def _next_watched(self) -> Iterator[Reopening]:
-        """Yield the updates that reopen groups for the watched resources that this claim did not examine."""
+        """Yield updates that unblock tasks waiting for cross-queue resources that are now available.
+
+        This covers the resources loaded by `_watch_shared`, except those that the search itself has read.
+        """
         for lanes, (usages, first) in self._watched.items():
             for name, usage in usages.items():
                 if ("", name) not in self._capacity.usages:
                     yield from self._admitted(name, usage, first, lanes)
 
     def _shared_waits(self) -> Iterator[tuple[list[str], list[str]]]:
-        """Yield the resources for which tasks wait behind other queues, with all resources of those tasks."""
+        """Yield a `(blocking, needed)` pair of resource names for each group of blocked tasks.
+
+        `needed` lists the resources that the tasks use. `blocking` lists the ones that are unavailable only
+        because of other queues, and may be empty.
+        """
         if not self._shared.usages:
             return
         usages, now = self._capacity.usages, self._tx.now
@@ -370,9 +387,9 @@ class StartableTasks:
     def _scan(self, filters: Filters, depth: int, needed: int) -> Scan:
         """Read the next tasks that a claim could take.
 
-        Read up to `depth` tasks that use no resources. Then read tasks from up to `depth` unblocked groups.
-        One task per group is usually enough. If the claim may take several tasks from a group, read up to
-        `needed`.
+        Tasks that use resources are stored in groups of similar tasks. `depth` limits both the number of
+        groups and the number of ungrouped tasks to read. `needed` limits the number of tasks to read from
+        each group.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -402,11 +419,11 @@ class StartableTasks:
         return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
 
     def _group_number(self, task: TaskRow) -> int:
-        """Return the number that identifies the group to which a task belongs."""
+        """Return the id of the group of tasks with the same lane, priority and resources as `task`."""
         return self._group_of[task.lane, task.priority, task.uses or ""]
 
     def _free_groups(self, lanes: str, wanted: int) -> list[GroupRow]:
-        """Return up to `wanted` task groups whose first task may start, in claim order."""
+        """Return up to `wanted` groups of similar tasks whose next task may start, in claim order."""
         capacity, limit = self._capacity, wanted
         while True:
             groups: list[GroupRow] = self._tx.all(
@@ -447,9 +464,9 @@ class StartableTasks:
         ]
 
     def _held(self, usages: dict[str, Usage], lanes: str | None) -> dict[str, str]:
-        """Find the first waiting task group for each resource that has spare capacity.
+        """Find the first blocked task that waits for each resource in `usages` with spare capacity.
 
-        Return the groups' ranks (positions in claim order), keyed by `Hold.key`.
+        Return a map from what the task waits for (a `Hold.key`, such as `db`) to its position in claim order.
         """
         holds = {hold.key: hold for name, usage in usages.items() for hold in self._lifted_holds(name, usage)}
         if not holds:
@@ -462,10 +479,9 @@ class StartableTasks:
         return first
 
     def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Yield a `Hold` for each kind of wait that the resource no longer requires.
+        """Yield a `Hold` (a reason for waiting) for each access mode in which `name` is now available.
 
-        For example, if another task can now share the resource, yield the `Hold` of the tasks that wait to
-        share it. Callers use `Hold.key` to find those tasks' groups.
+        The caller uses `Hold.key` to look up the tasks that were blocked for that reason.
         """
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
@@ -477,9 +493,9 @@ class StartableTasks:
     def _admitted(
         self, name: str, usage: Usage, first: dict[str, str], lanes: str | None
     ) -> Iterator[Reopening]:
-        """Yield the updates that reopen the task groups that wait for the resource `name`.
+        """Yield the updates that unblock the groups of tasks waiting for the resource `name`.
 
-        A group stays closed if the resource is still unavailable, or if an earlier task has reserved it.
+        A group stays blocked if the resource is still unavailable, or if an earlier task has reserved it.
         """
         for hold in self._lifted_holds(name, usage):
             if hold.key in first:
@@ -493,10 +509,10 @@ class StartableTasks:
         return self._tx.one("lanes_matching", queue=self._queue.queue, kinds=kinds, effects=effects).value
 
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
-        """Return the lanes that a claim may search, as a JSON array, and a flag.
+        """Return `(lanes, are_all)`: a JSON array of the lanes to search, and whether that is all of them.
 
-        The flag is True if no lane was excluded. A lane is one combination of queue, kind and effect class. A
-        lane is excluded if it does not match `filters`, or if its kind is paused or at its limit.
+        A lane holds a queue's tasks of one kind and effect class. A lane is excluded if it does not match
+        `filters`, or if its task kind is paused or at its limit.
         """
         lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
         if not blocked:
@@ -508,8 +524,7 @@ class StartableTasks:
     def _fitting(self, scan: Scan, limit: int, taken: set[int]) -> tuple[list[TaskRow], bool]:
         """Pick up to `limit` tasks from `scan` that can all start together.
 
-        Return the tasks and a flag. The flag is True if a deeper scan would find no more tasks that may
-        start.
+        Return `(tasks, complete)`. `complete` is False if reading more of the queue might find more tasks.
         """
         tried: dict[Target, Usage] = {}
         found: list[TaskRow] = []
@@ -534,8 +549,8 @@ class StartableTasks:
     def _targets(self, task: TaskRow) -> list[tuple[str, Target]]:
         """List everything whose limits can block a task: the queue, the task's kind and the task's resources.
 
-        Each entry is a (mark, target) pair. The mark says how the task uses the target, such as shared or
-        locked.
+        Each entry is an (access mode, key in `Capacity.usages`) pair, such as `("!", ("", "db"))` for an
+        exclusive lock on `db`.
         """
         own = [(TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages]
         return own + used_by(task.uses or "[]")
@@ -557,11 +572,11 @@ class StartableTasks:
         return [task for _, task in sorted(ordered, key=lambda pair: pair[0])]
 
     def _reopen_more(self, filters: Filters, above: int) -> None:
-        """Restart the claim if it overlooked closed task groups that can now start.
+        """Restart the claim if it skipped tasks that are marked as blocked but can now start.
 
-        Consider only groups with a priority higher than `above`. To restart, raise `Overdue`. The engine then
-        reopens some of those groups and runs the claim again. Each restart reopens twice as many groups, so
-        the total work stays linear in the number of groups.
+        Only tasks with a priority higher than `above` count. The restart raises `Overdue`, which makes the
+        engine unblock a batch of task groups and run the claim again. The batch size doubles each time, so
+        few restarts are needed.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):

@@ -1,4 +1,6 @@
-"""Maintain task groups: sets of tasks with the same queue, kind, effect class, priority and resources.
+"""Maintain task groups: sets of similar tasks, whose limits a claim can check all at once.
+
+The tasks of a group have the same queue, kind, effect class (allowed side effects), priority and resources.
 
 A group is either open or closed. A claim reads only open groups, and closes a group whose tasks cannot start.
 Any change that may unblock a group must reopen the group: call `ready` when a task becomes claimable, and
@@ -22,7 +24,7 @@ from tessera.storage.port import Transaction
 
 
 class ReadyTask(reservations.Requesting, Protocol):
-    """The fields of a task that determine which task group it belongs to.
+    """The fields by which similar tasks are grouped, so that their limits are checked together.
 
     The task may be new or already stored.
     """
@@ -38,7 +40,7 @@ class ReadyTask(reservations.Requesting, Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """A task group that claims must read again, because one of its tasks has become claimable."""
+    """Parameters for the SQL statement that marks a group of similar tasks as having a ready task."""
 
     queue: int
     kind: str
@@ -49,7 +51,7 @@ class Opened(Struct, frozen=True):
 
 
 class Known(Struct, frozen=True, order=True):
-    """The primary key of a row in the `limit_states` table."""
+    """Identifies the row that stores the usage of a resource, a task kind or a whole queue."""
 
     queue: int
     resource: str
@@ -59,8 +61,8 @@ class Known(Struct, frozen=True, order=True):
 class Freed(Struct, frozen=True):
     """How much of a resource was freed when leases ended.
 
-    The counts are subtracted from the resource's usage. Up to `limit` task groups that wait for the resource
-    are then reopened.
+    The counts are subtracted from the resource's usage. Then up to `limit` groups of tasks that were waiting
+    for the resource are unblocked.
     """
 
     queue: int
@@ -72,11 +74,11 @@ class Freed(Struct, frozen=True):
 
 
 def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
-    """Find the queues that must turn on more checks before the `new` tasks can be claimed.
+    """Find the queues that do not yet enforce the resource limits or locks that `new` tasks need.
 
-    A queue's `limited` column holds a level that tells claims which checks to run. Tasks that use resources
-    need level 1, and tasks that take locks need level `LOCKING`. Return (queue, needed level) for each queue
-    whose level is too low.
+    A queue's `limited` column is 0 if claims can skip all such checks. It must be at least 1 if tasks use
+    resources, and `LOCKING` if tasks take locks. Return a (queue, required value) pair for each queue whose
+    value is too low.
     """
     needed: dict[int, int] = {}
     for task in new:
@@ -91,16 +93,16 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
 
 
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
-    """Raise each queue's `limited` level, so that its claims check resources or locks.
+    """Turn on the enforcement of resource limits or locks in the given queues.
 
-    `queues` holds the (queue, level) pairs that `unlimited` returned.
+    `queues` holds (queue, new value of its `limited` column) pairs.
     """
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)
 
 
 def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
-    """Create the usage rows for the resources of new tasks."""
+    """Create the database rows that count the use of each resource named by the `new` tasks."""
     used = {
         Known(task.queue, name)
         for task in new
@@ -112,10 +114,10 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 
 
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
-    """Make these tasks visible to claims: open their groups and request their locks.
+    """Tell later claims that these tasks are ready, and reserve the locks that the tasks need.
 
     Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
-    claimable task changes.
+    claimable task changes. Tasks that use no resources are ignored.
     """
     opened: dict[tuple[object, ...], Opened] = {}
     for task in tasks:

@@ -14,7 +14,7 @@ from tessera.storage.port import Transaction
 
 
 class Usage:
-    """The usage of one queue, kind or resource, including tasks started in this transaction."""
+    """The usage of one queue, task kind or resource, including tasks started in this transaction."""
 
     __slots__ = ("alone", "due", "inside", "leased", "limit", "more", "row", "shared", "starts")
 
@@ -52,7 +52,11 @@ class Usage:
         return at if at or self.shared is None else self.shared.opens_at(self.row.queue, mark, now)
 
     def waits_for_other_queues(self, mark: str, now: int) -> bool:
-        """Return True if only a shared limit blocks another task, and other queues use the resource too."""
+        """Return True if this queue must wait for other queues before it can use the resource.
+
+        That is the case when the queue's own limits would let a task start, but the limit across all queues
+        does not, and other queues use the resource too.
+        """
         return (
             self.shared is not None
             and self.shared.is_contended(self.row.queue)
@@ -74,9 +78,9 @@ class Usage:
         return self.limit.rate_opens_at(self.starts)
 
     def start(self, mark: str, now: int) -> None:
-        """Add one started task to the usage.
+        """Count one more task as running, and record its start for the rate limit.
 
-        `mark` says how the task uses the resource, such as shared or locked.
+        `mark` is the task's access mode, such as `TOGETHER` (shared) or `ALONE` (exclusive).
         """
         if mark in (INSIDE, USED_INSIDE):
             self.inside += 1
@@ -122,8 +126,8 @@ class Usage:
     def after(self) -> LimitStateRow:
         """Return the database row with the updated usage.
 
-        Only the row of a resource stores its number of leases. For a queue or a kind, `leased` is always 0,
-        and a query counts the leases when needed.
+        Only the row of a resource stores its number of leases. For a queue or a task kind, `leased` is always
+        0, and a query counts the leases when needed.
         """
         counted = not self.row.resource
         started = json_text(self.starts) if self.starts else "[]"
@@ -141,7 +145,7 @@ class Usage:
 def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow, shared: SharedUsage | None = None) -> Usage:
     """Build a `Usage` from a database row.
 
-    The row of a queue or a kind does not store its number of leases. If a concurrency limit needs that
+    The row of a queue or a task kind does not store its number of leases. If a concurrency limit needs that
     number, count the leases with a query.
     """
     limit, leased = rules.of(row.kind, row.resource), row.leased

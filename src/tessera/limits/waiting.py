@@ -1,8 +1,8 @@
 """Read-only statistics about a queue with limits, such as how many of its ready tasks are blocked.
 
-A task group is a set of tasks with the same queue, kind, effect class, priority and resources. A group is
-marked as blocked only when a claim finds it blocked, so an unmarked group may be blocked too. These functions
-therefore recheck the limits for the groups at the front of the queue, using the same rules as a claim.
+The stored "blocked" status of a group of tasks can be out of date, because only claims set it. These
+functions therefore recheck the limits for the tasks at the front of the queue, using the same rules as a
+claim.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ from tessera.storage.port import Transaction
 
 
 def held_back(tx: Transaction, queue: QueueRow) -> int:
-    """Count the ready tasks that are blocked by a limit, a pause, a lock or a reservation.
+    """Count the ready tasks that are blocked by a limit, a pause or a lock.
 
-    Counting stops at `HELD_BACK_COUNTED_MAX`.
+    This includes tasks that must not overtake an earlier task waiting for a lock. Counting stops at
+    `HELD_BACK_COUNTED_MAX`.
     """
     if not queue.limited:
         return 0
@@ -42,10 +43,10 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
 
 
 def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[str, int]:
-    """Count the ready tasks that the caller cannot claim because its API key lacks their effect class.
+    """Count the ready tasks whose side effects the caller's API key does not allow.
 
-    Return the counts keyed by effect class. Only kinds that the API key allows are counted, and each count
-    stops at `HELD_BACK_COUNTED_MAX`.
+    Return the counts keyed by effect class, such as `write-repo`. Only task kinds that the API key allows are
+    counted, and each count stops at `HELD_BACK_COUNTED_MAX`.
     """
     if caller.effects is None:
         return {}
@@ -60,8 +61,8 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
 def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
     """Count the claimable tasks in `lanes` and in `groups`, up to `HELD_BACK_COUNTED_MAX`.
 
-    A lane is one combination of queue, kind and effect class. `groups` contains (task group, rank) pairs,
-    where a rank is a position in claim order. Only the group's tasks after that position are counted.
+    `lanes` holds lane ids. (A lane is a queue's tasks of one kind and effect class.) `groups` holds (group
+    id, position in claim order) pairs. Within a group, only the tasks after that position count.
     """
     bound = HELD_BACK_COUNTED_MAX
     count: int = tx.one(
@@ -98,9 +99,10 @@ def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[l
 
 
 def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
-    """Return the first task groups in the queue that are not blocked by a resource.
+    """Return the groups of similar tasks nearest the front of the queue that no resource blocks.
 
-    `lanes` is a JSON array of the lanes to search. A lane is one combination of queue, kind and effect class.
+    `lanes` is a JSON array of the ids of the lanes to search. A lane holds a queue's tasks of one kind and
+    effect class.
     """
     limit = HELD_BACK_COUNTED_MAX
     while True:

@@ -30,7 +30,7 @@ class Lineages:
         self.load(serials)
 
     def load(self, serials: Iterable[int]) -> None:
-        """Add the lineages of more tasks, with one query."""
+        """Load the requeue chains of the tasks in `serials` into the cache, with one query."""
         wanted = sorted(set(serials) - self._members.keys())
         rows: list[Member] = self._tx.all("lineages_of", serials=json_text(wanted)) if wanted else []
         by_origin: dict[int, list[Member]] = {}
@@ -44,16 +44,16 @@ class Lineages:
         return self._members.get(serial, ())
 
     def serials(self, serial: int) -> list[int]:
-        """Return the serials (row numbers) of all tasks in the given task's lineage.
+        """Return the serials (row numbers) of all tasks in the given task's chain of requeues.
 
         The given task is always included.
         """
         return [member.serial for member in self.members(serial)] or [serial]
 
     def origin(self, serial: int) -> int:
-        """Return the serial (row number) of the first task in the given task's lineage.
+        """Return the serial (row number) of the original task in the given task's chain of requeues.
 
-        This number identifies the lineage.
+        This number identifies the chain.
         """
         members = self.members(serial)
         return members[0].serial if members else serial
@@ -75,9 +75,9 @@ class Lineages:
         return next((member for member in uncancelled if member.state not in ENDED), newest).serial
 
     def successor(self, serial: int) -> Member | None:
-        """Return the newest task that replaces the given task, ignoring cancelled ones.
+        """Return the latest replacement of a task, which may have been requeued several times.
 
-        Return None if there is none.
+        Cancelled replacements are ignored. Return None if there is no replacement.
         """
         later = (member for member in reversed(self.members(serial)) if member.serial > serial)
         return next((member for member in later if member.state != CANCELLED), None)
@@ -85,9 +85,9 @@ class Lineages:
     def with_dependencies(self, task: TaskRow) -> int:
         """Return the serial (row number) to use when looking up a task's dependencies.
 
-        This is normally the task's own serial. Earlier releases did not copy the dependencies when they
-        requeued a task. For a task created that way, return the serial of the latest predecessor that has
-        dependencies.
+        This is normally the task's own serial. But earlier releases of Tessera did not copy the dependencies
+        when they requeued a task. For such a task, go back through the tasks that it replaced, and return the
+        first that has dependencies.
         """
         if task.dependencies:
             return task.serial

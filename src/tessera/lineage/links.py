@@ -118,13 +118,13 @@ def waiters_of(
 ) -> dict[int, list[Link]]:
     """Find the parents and dependents (waiters) of failed tasks, and return the links to them.
 
-    For each task in `serials`, this looks at every failed task in its lineage (chain of requeues). A task
-    that was never requeued is assumed to have failed.
+    The failed tasks are those in `serials`. If such a task belongs to a chain of requeues, the chain's dead
+    and cancelled tasks are used instead. The state of any other task is not checked.
 
     Only waiters in one of the `waiter_states` are included. A parent is skipped if its failed child was
     already replaced.
 
-    The result is keyed by the serial (row number) of each lineage's first task.
+    The result is keyed by the serial (row number) of each chain's original task.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()

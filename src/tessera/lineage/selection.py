@@ -34,8 +34,8 @@ _INPUTS_REMOVED: Final = (
 class Selected(Struct, frozen=True):
     """A task that is selected for requeue.
 
-    `task_id` is the id to report to the caller, `source` is the task to replace, and `new` is the
-    replacement.
+    `task_id` is the task that the caller asked to requeue. `source` is the task that gets replaced: the same
+    task, or its latest replacement if it was requeued before. `new` is the task to create.
     """
 
     task_id: str
@@ -108,15 +108,15 @@ class Selection:
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
         """Select a task for requeue. The task and all of its existing replacements must have ended.
 
-        Raise `TesseraError` if the caller may not start the task, if the task's brief or inputs are gone, or
-        if another task holds the same unique key.
+        Raise `TesseraError` if the caller may not start the task, if the task's input or a result that it
+        needs is gone, or if another task holds the same unique key.
         """
         source = self.current(task)
         grants.require_task_access(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
         grants.may_start(self._caller, source.effect)
         brief = self._briefs.get(source.serial)
         if brief is None:
-            raise InvalidState("the stored brief is damaged: enqueue the task again")
+            raise InvalidState("the task's stored input (`brief`) is damaged: enqueue the task again")
         needed = [link for link in self.links.prerequisites(source) if not (from_scratch and link.is_child)]
         if self.links.lacks_input(source, needed):
             raise InvalidState(_INPUTS_REMOVED)
@@ -127,8 +127,8 @@ class Selection:
     def add_downstream(self, named: Sequence[TaskRow]) -> None:
         """Also select the dead parents and dead dependents of the tasks in `named`.
 
-        Those tasks ran without the results that they needed. Their own dead parents and dependents are
-        selected too, and so on.
+        Such a parent or dependent ran without the result that it needed. Its own dead parents and dependents
+        are selected too, and so on.
         """
         resolved = [row.serial for row in named if self.continued_as(row) is not None]
         if not resolved:
@@ -149,10 +149,10 @@ class Selection:
                     todo.append(lineages.origin(row.serial))
 
     def add_needed_children(self) -> None:
-        """Also select the failed children whose results a selected parent needs.
+        """Also select the dead or cancelled children that a selected parent needs to run again.
 
-        These are the children that were cancelled together with the parent. If the parent reported that it
-        died because of failed children, they are all of its dead and cancelled children.
+        If the parent reported that it died because of failed children, all such children are selected.
+        Otherwise only the children that were cancelled together with the parent are selected.
         """
         parents = list(self.selected.values())
         while parents:
@@ -174,9 +174,10 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Return warnings about tasks that will miss a result even after this requeue, keyed by task id.
+        """Return warnings about tasks that will still lack the result of a child or dependency.
 
-        For example, a replacement task may depend on a failed task that is not being requeued.
+        For example, a replacement task may depend on a failed task that is not being requeued. The warnings
+        are keyed by task id.
         """
         return self._without_prerequisite() | self._left_behind()
 

@@ -56,8 +56,8 @@ class Succession:
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
         """Create the replacement tasks and link them to their parents, children, dependencies and dependents.
 
-        Each replacement gets a `requeued` event that includes `event_data`. The data is left out for a
-        cancelled child that is requeued only because its parent is.
+        Each replacement gets a `requeued` event that includes `event_data`. The exception is a child that was
+        cancelled with its parent and is now requeued automatically: its event omits `event_data`.
         """
         if not self._new:
             return

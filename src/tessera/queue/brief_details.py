@@ -1,7 +1,7 @@
-"""Parse the brief of a workspace task into its title, text and input.
+"""Split the input (`brief`) of a task in a workspace into a title, a text and structured data.
 
-All three are stored together as one JSON brief. One hash therefore protects all three, and the same code
-delivers them to workers.
+A workspace is a tenant whose queues only its own API keys can see. The three parts are stored as one JSON
+object, so one hash protects them all, and they reach workers like any other task's input.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from tessera.queue.models import Details
 
 
 def of_brief(brief: str, place: str) -> Details:
-    """Parse the brief of a workspace task.
+    """Parse a task's JSON input (`brief`) as an object with `title`, `brief` and `input` fields.
 
-    Raise `InvalidRequest` if the brief is invalid. The error message names `place` and never quotes the
-    brief.
+    Tasks in a workspace (a tenant with private queues) must have this form. Raise `InvalidRequest` for any
+    other form. The error message names `place` and never quotes the input.
     """
     try:
         return msgspec.json.decode(brief, type=Details)
@@ -27,5 +27,8 @@ def of_brief(brief: str, place: str) -> Details:
 
 
 def of_stored_brief(brief: str) -> Details:
-    """Parse a stored workspace brief. Return empty details if the brief is corrupt (`null`)."""
+    """Parse a task's stored JSON input (`brief`) into its `title`, `brief` and `input` fields.
+
+    Callers pass `"null"` if the stored input failed its hash check. The fields are then empty.
+    """
     return Details(title="", brief="") if brief == "null" else msgspec.json.decode(brief, type=Details)

@@ -31,30 +31,33 @@ def accepted(document: Raw, where: str) -> str:
 
 
 def digest(brief: str) -> str:
-    """Return the hex SHA-256 of a canonical brief."""
+    """Return the hex SHA-256 of `brief`, a task's input in canonical JSON."""
     return hashlib.sha256(brief.encode()).hexdigest()
 
 
 class Brief(Struct, frozen=True):
-    """A stored brief and the trace context of its task."""
+    """A task's input as JSON text, with the trace context that the task was enqueued with."""
 
     text: str
     traceparent: str | None
 
 
 def hashes(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
-    """Return the stored hash of each task's brief, keyed by task serial (row number)."""
+    """Return the stored hash of each task's input, keyed by task serial (row number)."""
     return {row.serial: row.sha256 for row in tx.all("brief_hashes_of", serials=json_text(serials))}
 
 
 def intact(tx: Transaction, task: TaskRow) -> Brief | None:
-    """Return a task's brief, or None if the brief is missing or does not match its stored hash."""
+    """Return a task's input, or None if the input is missing or does not match its stored hash."""
     stored: BriefRow | None = tx.one("brief_of", serial=task.serial)
     return None if stored is None else read(stored)
 
 
 def before_edits(tx: Transaction, task: TaskRow) -> Raw | None:
-    """Return the brief that was first replaced by an edit (`null` if it is corrupt), or else None."""
+    """Return the input that a task had before it was first edited.
+
+    Return None if the input was never edited. If the saved original is corrupt, return the JSON text `null`.
+    """
     stored: BriefRow | None = tx.one("brief_before_edits", serial=task.serial)
     if stored is None:
         return None
@@ -63,7 +66,7 @@ def before_edits(tx: Transaction, task: TaskRow) -> Raw | None:
 
 
 def each_intact(tx: Transaction, tasks: Sequence[TaskRow]) -> dict[int, Brief]:
-    """Return the briefs of several tasks, keyed by task serial (row number). Corrupt briefs are omitted."""
+    """Return the inputs of several tasks, keyed by serial (row number). Corrupt inputs are omitted."""
     if len(tasks) == 1:
         return {} if (single := intact(tx, tasks[0])) is None else {tasks[0].serial: single}
     stored: list[BriefRow] = tx.all("briefs_of", serials=json_text([task.serial for task in tasks]))
@@ -71,16 +74,16 @@ def each_intact(tx: Transaction, tasks: Sequence[TaskRow]) -> dict[int, Brief]:
 
 
 def read(stored: BriefRow | ReadyRow) -> Brief | None:
-    """Return the brief contained in a row, or None if it is missing or corrupt."""
+    """Return the task input stored in a row, or None if it is missing or does not match its hash."""
     if stored.brief is None or hashlib.sha256(stored.brief).hexdigest() != stored.sha256:
         return None
     return Brief(stored.brief.decode(), stored.traceparent)
 
 
 def for_holder(tx: Transaction, task: TaskRow) -> Brief:
-    """Return the brief of a leased task.
+    """Return a leased task's input, to send to the worker that holds the lease.
 
-    If the brief became corrupt after the claim, return the JSON text `null`.
+    If the input became corrupt after the claim, return the JSON text `null`.
     """
     return intact(tx, task) or Brief("null", None)
 

@@ -40,7 +40,8 @@ class Cancellation(Struct, frozen=True):
 def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
     """Cancel an unfinished task and its unfinished descendants in one transaction.
 
-    Tasks that depend on a cancelled task treat it as finished. Running model jobs are asked to stop.
+    Tasks that depend on a cancelled task treat it as finished. Running model jobs (LLM calls) are asked to
+    stop.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     task = tasks.writable_task(tx, caller, request.task_id)

@@ -1,6 +1,7 @@
-"""Ask a task's model jobs to stop when the task's lease ends.
+"""Ask a task's model jobs (the LLM calls that its worker registered) to stop when its lease ends.
 
-Operations read before they write, so call `running` in the read phase and `request_stop` in the write phase.
+A transaction must finish all reads before its first write. So call `running` with the other reads, and pass
+the result to `request_stop` with the other writes.
 
 Why: docs/decisions/leases-and-claims.md#model-jobs
 """
@@ -16,7 +17,7 @@ from tessera.storage.port import Transaction
 
 
 def running(tx: Transaction, serials: list[int]) -> dict[int, int]:
-    """Count each task's running model jobs, keyed by task serial (row number).
+    """Count each task's running model jobs (LLM calls), keyed by task serial (row number).
 
     Tasks without running jobs are omitted.
     """
@@ -26,9 +27,9 @@ def running(tx: Transaction, serials: list[int]) -> dict[int, int]:
 
 
 def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
-    """Count the running model jobs that belong to the same task as `job`, excluding `job` itself.
+    """Count the other running LLM calls of the task that `job` belongs to.
 
-    The result has the same format as the result of `running`.
+    Return `{task serial: count}`, or an empty dict if the count is 0.
     """
     jobs = running(tx, [job.serial]).get(job.serial, 0) - (job.status in JOB_RUNNING)
     return {job.serial: jobs} if jobs else {}
@@ -37,7 +38,7 @@ def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
 def request_stop(
     tx: Transaction, jobs: Mapping[int, int], tasks: Mapping[int, TaskRow | Descendant], key_id: str | None
 ) -> None:
-    """Mark the tasks' running jobs as `cancel_requested`.
+    """Mark the tasks' running model jobs (LLM calls) as `cancel_requested`.
 
     Each task gets one event, which identifies the lease that ended.
     """

@@ -55,7 +55,11 @@ class LimitCapacity(Struct):
         return startable.first(filters, limit, demand, taken)
 
     def admits(self, task: TaskRow) -> bool:
-        """Return False if a task of another queue took the shared slot that this task was offered for."""
+        """Return True if the limits that span all queues still allow `task` to start.
+
+        A claim on several queues finds candidates in each queue first. Taking one candidate can then use up
+        the capacity that another needs.
+        """
         return not (self._shared and self._shared.usages) or self._by_queue[task.queue].admits(task)
 
     def take(self, task: TaskRow) -> None:

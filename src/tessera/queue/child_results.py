@@ -50,7 +50,10 @@ def child_results(
 
 
 def _within_page(children: Sequence[ChildRow]) -> list[ChildRow]:
-    """Return the first children whose outputs fit in a page together. Any single output fits."""
+    """Return as many leading children as fit in one page, by the total size of their outputs.
+
+    The first child always fits, because a page is larger than the largest allowed output.
+    """
     totals = accumulate(child.size for child in children)
     return [child for child, total in zip(children, totals, strict=True) if total <= PAGE_BYTES_MAX]
 

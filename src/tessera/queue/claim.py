@@ -51,7 +51,7 @@ class ScheduleHooks(Struct, frozen=True):
 
 
 class Assignment(Struct, frozen=True):
-    """A task chosen for a claim: its row before and after leasing, and the lease's contents."""
+    """A task chosen for a claim: its row before and after leasing, and the data for its worker."""
 
     queue: QueueRow
     before: TaskRow
@@ -191,9 +191,10 @@ def _write(tx: Transaction, assignments: list[Assignment]) -> None:
 def _checked_sources(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Claim, schedules: ScheduleHooks
 ) -> Sources:
-    """Check a claim's permissions, and return the queues and filters to search with.
+    """Check the caller's permissions, and return the queues and filters that the claim searches.
 
-    Raise `Overdue` if one of the queues has overdue work, such as an expired lease.
+    If a queue has an expired lease, a due retry or a due schedule, raise `Overdue`. The engine then processes
+    those and reruns the claim.
     """
     queues, filters = _permitted_sources(tx, caller, request)
     if shared_usage.apply_to(tx, queues):
@@ -266,9 +267,9 @@ def _assign(
 def _with_handover(
     tx: Transaction, queue: QueueRow, leased: TaskRow, contents: Contents
 ) -> tuple[Contents, list[ShownRow]]:
-    """Add the task's instructions, notes, questions and checkpoint (its handover) to a lease's contents.
+    """Add the task's instructions, notes, questions and checkpoint to the data sent to its worker.
 
-    Return the new contents and a list of rows to store. The rows record which versions of the instructions
+    Return the new `Contents` and a list of rows to store. The rows record which versions of the instructions
     the worker was given.
     """
     assert leased.worker is not None

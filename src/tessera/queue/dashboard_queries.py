@@ -34,13 +34,13 @@ from tessera.storage.port import Transaction
 
 
 class AskParked(Struct, frozen=True):
-    """A request for the parked tasks that the caller may resume, optionally in one queue."""
+    """A request for the tasks waiting for input that the caller may resume, optionally in one queue."""
 
     queue: str | None = None
 
 
 class ParkedTasks(Struct, frozen=True):
-    """The parked tasks that an API key may resume, longest parked first.
+    """The tasks waiting for input that an API key may resume, longest wait first.
 
     `more` is true if the list was truncated. `now` is the time of the query. All times are in microseconds.
     """
@@ -51,9 +51,10 @@ class ParkedTasks(Struct, frozen=True):
 
 
 class ParkedTask(Struct, frozen=True):
-    """A parked task, with its earlier inputs and its input schema.
+    """A task that is parked (waiting for input), with the schema that the input must match.
 
-    `parked_by` is the name of the API key that parked the task.
+    `inputs` holds the inputs that resumed the task on earlier occasions. `parked_by` is the name of the API
+    key that parked the task.
     """
 
     view: TaskView
@@ -72,7 +73,7 @@ class Checked(Struct, frozen=True):
 
 
 class Holder(Struct, frozen=True):
-    """The API key that holds a live lease, and the lease's hard deadline."""
+    """The API key that holds a live lease, and the time past which the lease cannot be extended."""
 
     key_id: str | None
     hard_expires_at: str | None
@@ -107,7 +108,7 @@ def every_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Noth
 
 
 def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked) -> ParkedTasks:
-    """List the parked tasks that the caller is allowed to resume."""
+    """List the parked tasks (those waiting for input) that the caller is allowed to resume."""
     queues = task_rows.covered(tx, caller, request.queue)
     if queues is None:
         queues = json_text([row.queue for row in task_rows.visible_queues(tx, caller)])
@@ -127,7 +128,7 @@ def parked(tx: Transaction, runtime: Runtime, caller: Caller, request: AskParked
 
 
 def task_titles(tx: Transaction, runtime: Runtime, caller: Caller, task_ids: list[str]) -> dict[str, str]:
-    """Return the titles of those of the tasks that the caller can see, keyed by task id."""
+    """Return the title of each task, keyed by id. Tasks that the caller cannot see are omitted."""
     queues = {
         row.queue for row in task_rows.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)
     }
@@ -140,7 +141,10 @@ def task_titles(tx: Transaction, runtime: Runtime, caller: Caller, task_ids: lis
 
 
 def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> ParkedTask:
-    """Return one parked task. Raise the same errors that `resume` would raise for this caller."""
+    """Return a task that is waiting for input.
+
+    Raise the same errors that `resume` would raise for this caller.
+    """
     task = resumable_task(tx, caller, request.task_id)
     if task.due is not None and task.due <= tx.now:
         raise InvalidState("the deadline for answering has passed")

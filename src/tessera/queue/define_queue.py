@@ -29,7 +29,7 @@ DEFAULTS = QueueConfig(
 def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineQueue) -> QueueConfig:
     """Create a queue, or update the given settings of an existing one.
 
-    Live leases keep their hard deadline.
+    Changing `lease_seconds` does not affect leases that already exist.
     """
     grants.require_admin(caller)
     grants.require_queue_access(caller, request.name)

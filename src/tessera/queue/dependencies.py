@@ -1,6 +1,7 @@
 """Unblock waiting tasks when their children and dependencies finish.
 
-Operations read before they write, so call `awaiting` in the read phase and `release` in the write phase.
+A transaction must finish all reads before its first write. So call `awaiting` with the other reads, and pass
+the result to `release` with the other writes.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from tessera.storage.port import Transaction
 
 
 class Waiter(Struct, frozen=True):
-    """A waiting task. The two counts say how many of its children and dependencies are finishing now."""
+    """A waiting task, with the numbers of its children and dependencies that this transaction ends."""
 
     task: TaskRow
     children: int

@@ -37,7 +37,7 @@ def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskSpec
 
     The new task is ready, or waiting if it has unfinished dependencies. Nothing changes if the queue already
     has a task with the same id, or if another task holds the same `unique_key`. The response then identifies
-    the existing task and reports whether the two briefs differ.
+    the existing task and reports whether its input (`brief`) differs from the one in the request.
     """
     planned = plan(tx, runtime, caller, [request])
     runtime.reach("enqueue.read")
@@ -56,9 +56,9 @@ def enqueue_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Ta
     A task may depend on an earlier task of the batch by id. All tasks get the same creation time, so tasks of
     equal priority are claimed in id order. Generated ids increase in the order given.
 
-    Entries with the same id are deduplicated, and the batch is rejected if their briefs differ. Entries with
-    the same `unique_key` also become one task, whose id is returned for each of them. Errors identify an
-    entry by its zero-based index.
+    Entries with the same id are deduplicated, and the batch is rejected if their inputs (`brief`) differ.
+    Entries with the same `unique_key` also become one task, whose id is returned for each of them. Errors
+    identify an entry by its zero-based index.
     """
     planned = plan(tx, runtime, caller, request.tasks, is_batch=True)
     runtime.reach("enqueue.read")
@@ -147,7 +147,9 @@ def plan(
                 if spec.task_id is not None and task.task_id == spec.task_id:
                     first, first_sha256 = explicit_ids.setdefault(spec.task_id, (index, sha256))
                     if first_sha256 != sha256:
-                        raise InvalidRequest(f"task_id: tasks[{first}] has the same id but a different brief")
+                        raise InvalidRequest(
+                            f"task_id: tasks[{first}] has the same id but a different brief (input)"
+                        )
                 if not isinstance(task, NewTask) and task.serial:
                     existing.setdefault(task.serial, (index, sha256))
         except TesseraError as error:
@@ -170,7 +172,7 @@ def plan(
 
 
 def _differing_briefs(tx: Transaction, existing: dict[int, tuple[int, str]]) -> list[int]:
-    """Find the specs that match an existing task but have a different brief. Return their indexes."""
+    """Return the indexes of the task specs that match an existing task but have a different input."""
     if not existing:
         return []
     stored = briefs.hashes(tx, list(existing))
@@ -189,7 +191,10 @@ def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
     queue = tasks.get_queue(tx, caller, spec.queue)
     grants.require_task_access(caller, spec.queue, spec.kind)
     if queue.workspace_id is not None:
-        raise Forbidden("cannot enqueue in a workspace queue: use define_lite_task with an admin key")
+        raise Forbidden(
+            "cannot enqueue in a queue that belongs to a workspace (a tenant): add the task with the "
+            "`define_lite_task` operation and an admin key"
+        )
     grants.may_start(caller, EFFECT_RANK[spec.effect_class])
     return queue
 
@@ -247,9 +252,9 @@ def _planned(
 def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[tuple[str, ...], int]:
     """Return the ids of a spec's dependencies, and how many of the dependencies are unfinished.
 
-    Each dependency must exist in a queue that the API key can access. Workspace tasks are treated as missing,
-    even for an admin key. A task receives its dependencies' outputs, and a workspace's outputs must stay
-    inside that workspace.
+    Each dependency must exist in a queue that the API key can access. A task receives the outputs of its
+    dependencies, but outputs in a workspace (a tenant with private queues) must not leave it. So a task in a
+    workspace is reported as missing, even to an admin key.
     """
     named = spec.depends_on
     found = {

@@ -1,4 +1,4 @@
-"""Find positions in the event log, which is indexed only by sequence number."""
+"""Find events by time or by sequence number in the event log, which has no index on time."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 
 Dead-lettering also writes a *tombstone*, a searchable record of the failure.
 
-Operations read before they write, so call `plan` or `unreadable` in the read phase and `write` in the write
-phase.
+A transaction must finish all reads before its first write. So first build a `Failure` with `plan` (or with
+`unreadable`, if the task's input is corrupt), and later save it with `write`.
 
 `tessera.recall.index` is imported only when a task is dead-lettered, so that the import does not slow the
 start-up of `claim`, `heartbeat` and `submit`.
@@ -47,7 +47,10 @@ def plan(
 
 
 def unreadable(tx: Transaction, task: TaskRow, error: str) -> Failure:
-    """Plan to dead-letter a ready task whose brief is corrupt, so that the task does not block the queue."""
+    """Return the `Failure` that dead-letters a ready task whose stored input is corrupt.
+
+    Left in the queue, such a task would block the tasks behind it.
+    """
     after = transitions.unreadable(task, tx.now, error)
     return _dead_lettered(tx, task, after)
 
@@ -94,8 +97,9 @@ def tombstone(
 ) -> str:
     """Build a tombstone: the JSON record that describes a dead-lettered task.
 
-    Any API key with the `store` scope can read tombstones. For workspace tasks, the record therefore omits
-    the error and the brief's hash. With the hash, a reader could check a guess at the brief's content.
+    Any API key with the `store` scope can read tombstones, but tasks in a workspace are private to one
+    tenant. For those tasks, the record omits the error and the hash of the task's input. (The hash would let
+    a reader confirm a guess at the input.)
     """
     secret = queue.workspace_id is not None
     return json_text(

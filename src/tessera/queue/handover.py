@@ -53,7 +53,7 @@ def title_of(tx: Transaction, task: TaskRow) -> str:
 def titles_of(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
     """Return task titles, keyed by task serial (row number).
 
-    A task with an empty brief may have an empty title.
+    A task with an empty input may have an empty title.
     """
     from tessera.queue import titles  # loads `tessera.recall`, which claims and heartbeats rarely need
 
@@ -80,11 +80,10 @@ def instructions_for(
 ) -> tuple[list[Instructions], list[ShownRow]]:
     """Return the instructions to send with a lease, and the rows that record their delivery.
 
-    A worker receives the text of each version only once, unless it retries the same claim. Its later leases
-    omit the text.
+    If `worker` received the same version with an earlier lease, `text` is None.
 
-    `since` is the time at which the lease was claimed. The text is omitted only if the worker received it
-    before that time.
+    `since` is the time at which this lease was claimed. Only deliveries before that time count, so a retry of
+    the same claim gets the text again.
     """
     rows = all_instructions(tx, queue, task.kind)
     if not rows:
@@ -189,9 +188,9 @@ def question(row: QuestionRow) -> Question:
 
 
 def _with_room(found: list[Question]) -> list[Question]:
-    """Limit the total size of the answers sent with a lease.
+    """Return the questions in `found`, with the total size of their answers capped.
 
-    Keep the newest answers, and replace older ones with null.
+    The newest answers are kept, and older ones are replaced with null.
     """
     room = ANSWERS_WITH_LEASE_BYTES_MAX
     fitted = []

@@ -37,11 +37,13 @@ class _Planned(Struct, frozen=True):
 
 
 def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartbeat) -> Lease:
-    """Extend a live lease, up to its hard deadline.
+    """Extend a live lease, at most until its `hard_expires_at` time.
 
-    The queue's current settings apply. With `renew`, the lease is replaced by a new one with a new fencing
-    token and a full duration. The old token is then rejected, and no failure is counted. If the response to a
-    renewal is lost, repeating the request with the old token returns the new lease.
+    The new expiry is computed from the queue's current `heartbeat_seconds` and `miss_limit`.
+
+    With `renew`, the lease is replaced by a new one with a new fencing token and a full duration. The old
+    token is then rejected, and no failure is counted. If the response to a renewal is lost, repeating the
+    request with the old token returns the new lease.
     """
     task = tx.one("task_named", task_id=request.task_id)
     planned = _plan(tx, caller, request, task, {})
@@ -82,7 +84,11 @@ def heartbeat_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: 
 def _plan(
     tx: Transaction, caller: Caller, request: Heartbeat, row: TaskRow | None, intact: dict[int, Brief]
 ) -> _Planned:
-    """Validate a heartbeat. `row` is its task, if that exists. `intact` has briefs that were read ahead."""
+    """Validate a heartbeat and return the changes to write.
+
+    `row` is the task, or None if it was not found. `intact` holds task inputs that are already loaded and
+    verified, keyed by task serial (row number).
+    """
     text_sizes.check_text_size(request.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
     if request.checkpoint != NULL:
@@ -91,7 +97,10 @@ def _plan(
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token + is_replay, row)
     renews = request.renew and not is_replay
     if renews and task.requirement is not None:
-        raise Forbidden("a lease in a workspace cannot be renewed: request a longer one when claiming")
+        raise Forbidden(
+            "this lease cannot be renewed, because the task belongs to a workspace (a tenant): "
+            "request a longer lease when claiming"
+        )
     after = transitions.renewed(task, queue, tx.now) if renews else transitions.extended(task, queue, tx.now)
     contents = leases.heartbeat_contents(tx, task, intact.get(task.serial))
     progress = None

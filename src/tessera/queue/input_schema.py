@@ -1,4 +1,4 @@
-"""Validate the input of a parked task against a JSON Schema.
+"""Validate the input that resumes a waiting task, or the answer to a question, against a JSON Schema.
 
 Workers supply the schemas, so the cost of validation must be bounded by schema size times input size.
 Patterns use a regex engine without backtracking. References and the `unevaluated*` keywords are rejected,
@@ -85,7 +85,7 @@ def _fields(error: Any, schema: Any) -> str:
 
 
 def is_absent(schema: object) -> bool:
-    """Return True if a decoded schema is None or has only a `$comment`, which is not meant for users."""
+    """Return True if a decoded schema has nothing to show a user: it is None or only a `$comment`."""
     return schema is None or (isinstance(schema, dict) and schema.keys() == {"$comment"})
 
 

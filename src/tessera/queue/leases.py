@@ -1,4 +1,4 @@
-"""Check who holds a lease, and assemble the lease's contents."""
+"""Check who holds a lease, and load the data that the worker receives with it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,11 @@ from tessera.storage.port import Overdue, Transaction
 
 
 class Contents(Struct, frozen=True):
-    """The data delivered with a lease: the brief, and the outputs and inputs that the task waited for."""
+    """The data that a worker receives with a lease.
+
+    `brief` is the task's input. `children` and `dependencies` hold the outputs of those tasks. `inputs` holds
+    the values passed to `resume`, if the task has waited for input.
+    """
 
     brief: Brief
     parent_id: str | None
@@ -97,14 +101,14 @@ def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
 
 
 def heartbeat_contents(tx: Transaction, task: TaskRow, brief: Brief | None = None) -> Contents:
-    """Return the contents for a heartbeat response: only the brief and the parent's id."""
+    """Return the data to send in a heartbeat response: only the task's input and its parent's id."""
     return Contents(brief or briefs.for_holder(tx, task), tasks.id_of(tx, task.parent))
 
 
 def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
-    """Load the contents of a new lease.
+    """Load the data that a worker receives with a new lease, such as the outputs of dependencies.
 
-    No query runs for a task that has no related tasks and was never parked.
+    No query runs for a task that has no related tasks and has never waited for input.
     """
     if not (task.children or task.dependencies or task.parks or task.parent or task.requeued_from):
         return Contents(brief, None)

@@ -33,7 +33,7 @@ ABANDONED = "abandoned"
 
 
 def register_job(tx: Transaction, runtime: Runtime, caller: Caller, request: RegisterJob) -> Job:
-    """Register a model job under a live lease.
+    """Register a model job: a record of an LLM call that a worker makes under a live lease.
 
     Registering the same job again has no effect. Reusing a job id with a different task, fencing token or
     model is a conflict.
@@ -69,11 +69,13 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Reg
 
 
 def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: UpdateJob) -> Job:
-    """Report a model job's status, usage or cost.
+    """Report the status, usage or cost of a model job (an LLM call made under a lease).
 
-    A finished job cannot change status. A job that was asked to stop stays `cancel_requested` until it
-    finishes. If such a job gets no report for an hour, it becomes `incomplete`. Later reports still record
-    its usage and cost. If a job is cancelled while its lease is live, the task fails.
+    A finished job cannot change status. Reporting `cancelled` while the job's lease is live makes the task
+    fail.
+
+    When the lease ends, a running job becomes `cancel_requested` until it is reported as finished. After an
+    hour without a report, that job becomes `incomplete`, but its usage and cost can still be updated.
     """
     usage = optional_document(request.usage, "usage", USAGE_BYTES_MAX)
     if usage is not None and not usage.startswith("{"):
@@ -108,7 +110,10 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
 
 
 def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -> Jobs:
-    """List model jobs, oldest first, for one task or for every queue that the caller can access."""
+    """List model jobs (LLM calls made under a lease), oldest first.
+
+    The list covers one task, or every queue that the caller can access.
+    """
     serial, queues = None, tasks.all_covered(tx, caller)
     if request.task_id is not None:
         serial = tasks.readable_task(tx, caller, request.task_id).serial
@@ -121,7 +126,7 @@ def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -
 def _get_job(tx: Transaction, caller: Caller, job_id: str) -> JobRow:
     job: JobRow | None = tx.one("job_named", job_id=job_id)
     if job is None or not grants.sees_workspace(caller, tasks.queue_of(tx, job).workspace_id):
-        raise NotFound("the job does not exist")
+        raise NotFound("the model job (LLM call record) does not exist")
     return job
 
 
@@ -129,7 +134,7 @@ def _same_job(caller: Caller, known: JobRow, request: RegisterJob, now: int) -> 
     requested = (request.task_id, request.fencing_token, request.model)
     if requested != (known.task_id, known.fencing_token, known.model):
         raise IdempotencyConflict(
-            "the job id is already used with a different task, token or model: choose a different id"
+            "the job id is already used with a different task, fencing token or model: choose a different id"
         )
     grants.owns_lease(caller, known.key_id)
     return KnownJob(**structs.asdict(_to_model(known, now)))
@@ -174,7 +179,7 @@ def _require_unexpired(tx: Transaction, task: TaskRow) -> None:
 
 
 def _note(tx: Transaction, caller: Caller, event: str, job: JobRow, task: TaskRow, status: str) -> None:
-    """Record an event for a model job.
+    """Record an event for a model job (LLM call).
 
     The event includes the job's fencing token. It also names the worker, if that worker still holds the job's
     lease.

@@ -128,7 +128,7 @@ class DefineLimit(Model, frozen=True):
 
 
 class QueueLimit(Answer, frozen=True):
-    """A concurrency and rate limit on a queue, a kind or a resource."""
+    """A concurrency and rate limit on a queue, a task kind or a resource."""
 
     queue: str
     kind: str | None
@@ -140,8 +140,9 @@ class QueueLimit(Answer, frozen=True):
 class DefineSharedLimit(Model, frozen=True):
     """A concurrency limit (`at_once`) and a rate limit (`per_minute`) for a resource, across all queues.
 
-    Null means unlimited. With or without numbers, a pause of the resource then applies to all queues. If
-    `resource` ends in `*`, each resource with that prefix is limited separately.
+    Null means unlimited. Once this limit is defined, pausing the resource in one queue pauses it in all
+    queues, even if both values are null. If `resource` ends in `*`, each resource with that prefix is limited
+    separately.
     """
 
     resource: ResourceOrAll
@@ -150,7 +151,7 @@ class DefineSharedLimit(Model, frozen=True):
 
 
 class SharedLimitRef(Model, frozen=True):
-    """The name or pattern of a shared limit."""
+    """Identifies a limit across all queues by its resource name or pattern, such as `account:*`."""
 
     resource: ResourceOrAll
 
@@ -183,7 +184,7 @@ class PauseStarts(Model, frozen=True):
 
 
 class PausedStarts(Answer, frozen=True):
-    """The pause on a queue, a kind or a resource. `paused_until` is null if there is none.
+    """The pause on a queue, a task kind or a resource. `paused_until` is null if there is none.
 
     `all_queues` is true if the resource is shared, so that the pause applies to every queue.
     """
@@ -221,9 +222,9 @@ class InUse(Answer, frozen=True):
 class Limits(Answer, frozen=True):
     """A queue's limits, current usage and pauses.
 
-    `held_back` is the number of ready tasks that limits or pauses block, counted up to 1,000. `next` is the
-    cursor of the next page of resources, or null on the last page. `shared` has the limits across all queues
-    that match a resource of this queue. `used` counts only the leases of this queue.
+    `held_back` is the number of ready tasks blocked by a limit or a pause, counted up to 1,000. `used` counts
+    only the leases of this queue. `shared` lists the cross-queue limits on this queue's resources. `next` is
+    the cursor of the next page of resources, or null on the last page.
     """
 
     queue: str
@@ -235,9 +236,10 @@ class Limits(Answer, frozen=True):
 
 
 class AskSharedLimits(Model, frozen=True):
-    """A request for the shared limits and their usage. `after` is the last resource of the previous page.
+    """A request for the limits that apply across all queues, and their usage.
 
-    With `resource`, the response has only the limit that applies to that name or pattern, and no usage.
+    `after` is the last resource of the previous page. Set `resource` to a name, or a pattern such as
+    `account:*`, to get only the limit that applies to it, without usage.
     """
 
     limit: Limit = limits.PAGE_DEFAULT
@@ -332,7 +334,7 @@ class EnqueuedBefore(Enqueued, frozen=True):
 
 
 class EnqueuedElsewise(EnqueuedBefore, frozen=True):
-    """The response when the task already exists with a different brief. The existing brief is kept."""
+    """The response when the task already exists with a different input. The existing input is kept."""
 
 
 class EnqueuedBatch(Answer, frozen=True):
@@ -342,9 +344,9 @@ class EnqueuedBatch(Answer, frozen=True):
 
 
 class EnqueuedBatchElsewise(EnqueuedBatch, frozen=True):
-    """The response when some tasks of a batch already exist with different briefs.
+    """The response when some tasks of a batch already exist with a different input (`brief`).
 
-    `other_briefs` lists the zero-based indexes of those tasks. They keep their existing briefs. Over HTTP the
+    `other_briefs` lists the zero-based indexes of those tasks. They keep their existing inputs. Over HTTP the
     list is sent as a header, not in the body.
     """
 
@@ -413,8 +415,9 @@ ClaimLimit = Annotated[int, Meta(ge=1, le=limits.CLAIMS_PER_BATCH_MAX)]
 class Claim(Model, frozen=True):
     """A worker's request to lease a task.
 
-    Set either `queue` or `queues`. Several queues are served in proportion to their weights. `kinds` and
-    `effect_classes` restrict which tasks the worker accepts.
+    Set either `queue` or `queues`. Several queues are served in proportion to their weights. `kinds`
+    restricts the types of task that the worker accepts, and `effect_classes` restricts their side effects
+    (such as `read` or `write-repo`).
     """
 
     worker: Worker
@@ -455,7 +458,7 @@ class Outcome(Answer, frozen=True):
 
 
 class Input(Answer, frozen=True):
-    """The input that resumed a parked task."""
+    """The input that was supplied to resume a parked (waiting) task."""
 
     park: int
     input: Document
@@ -593,13 +596,19 @@ class HeartbeatBatch(Model, frozen=True):
 
 
 class Extended(Answer, frozen=True):
-    """The lease or problem document for each entry of a batch of heartbeats, in request order."""
+    """The results of a batch of heartbeats, in request order.
+
+    Each result is either the extended lease or an error (a problem details object).
+    """
 
     results: list[Lease | dict[str, Any]]
 
 
 class ReadLease(Model, frozen=True):
-    """A request to read up to `length` bytes of one part of a lease, starting at offset `first`."""
+    """A request for a slice of the data that came with a lease, such as the task's input (`brief`).
+
+    The response has up to `length` bytes of the JSON text of the field `part`, starting at offset `first`.
+    """
 
     task_id: KnownId
     fencing_token: Token
@@ -611,7 +620,7 @@ class ReadLease(Model, frozen=True):
 
 
 class LeaseText(Answer, frozen=True):
-    """A slice of the JSON text of one part of a lease.
+    """A slice of the JSON text of one field (`part`) of the data that came with a lease.
 
     The slice has `length` bytes, starts at offset `first`, and never splits a character. `size` is the total
     size. `next` is the offset of the next slice, or null at the end.
@@ -675,7 +684,10 @@ class SubmitBatch(Model, frozen=True):
 
 
 class Submitted(Answer, frozen=True):
-    """The receipt or problem document for each entry of a batch submit, in request order."""
+    """The results of a batch submit, in request order.
+
+    Each result is either a receipt or an error (a problem details object).
+    """
 
     results: list[Receipt | dict[str, Any]]
 
@@ -698,10 +710,12 @@ class SubmitAndClaim(Model, frozen=True):
 
 
 class SubmittedAndClaimed(Answer, frozen=True):
-    """The receipt or problem document for each submit, in request order, and the new leases.
+    """The result of each submit, in request order, and the new leases.
 
-    If `leases` is empty, claim again after `retry_after_seconds`. A value of 0 means that the claim was not
-    served: `claim_batch` then leases the tasks or reports the error.
+    Each result is either a receipt or an error (a problem details object).
+
+    If `leases` is empty, claim again after `retry_after_seconds`. A value of 0 means that the claim was
+    skipped or failed. In that case, call `claim_batch` to get the tasks or the error.
     """
 
     results: list[Receipt | dict[str, Any]]
@@ -813,9 +827,10 @@ class Park(Model, frozen=True):
 
 
 class Resume(Model, frozen=True):
-    """The input for a parked task.
+    """The input that resumes a parked (waiting) task.
 
-    If `park` is set, it must equal the number of times that the task has been parked.
+    Set `park` to the task's `parks` count to make sure that you answer the right request. The input is then
+    rejected if the task has been resumed and parked again in the meantime.
     """
 
     task_id: KnownId
@@ -831,10 +846,7 @@ class Cancel(Model, frozen=True):
 
 
 class Reaped(Answer, frozen=True):
-    """The number of overdue items that were processed.
-
-    An item is an expired lease, a retry that became due, or a parked task whose wait timed out.
-    """
+    """The number of expired leases, due retries and other timed changes that were processed."""
 
     reaped: int
 
@@ -844,7 +856,7 @@ JobStatus = Literal["queued", "in_progress", "completed", "failed", "cancelled",
 
 
 class RegisterJob(Model, frozen=True):
-    """A request to register a model job under a live lease."""
+    """A request to register a model job (an LLM call) under a live lease."""
 
     task_id: KnownId
     fencing_token: Token
@@ -853,7 +865,7 @@ class RegisterJob(Model, frozen=True):
 
 
 class UpdateJob(Model, frozen=True):
-    """A report on a model job. Omitted fields keep their values.
+    """A report on a model job (an LLM call). Omitted fields keep their values.
 
     Only Tessera can set the status `cancel_requested`.
     """
@@ -865,7 +877,10 @@ class UpdateJob(Model, frozen=True):
 
 
 class ListJobs(Model, frozen=True):
-    """Filters for listing model jobs, oldest first. `after` is the last job id of the previous page."""
+    """Filters for listing model jobs (LLM calls), oldest first.
+
+    `after` is the last job id of the previous page.
+    """
 
     task_id: KnownId | None = None
     limit: Limit = limits.PAGE_DEFAULT
@@ -873,7 +888,10 @@ class ListJobs(Model, frozen=True):
 
 
 class Job(Answer, frozen=True):
-    """A model job. Times are in RFC 3339 format. `cost_usd` is in US dollars, and null until reported."""
+    """A model job: the record of an LLM call that a worker made under a lease.
+
+    Times are in RFC 3339 format. `cost_usd` is in US dollars, and null until reported.
+    """
 
     job_id: str
     task_id: str
@@ -891,7 +909,7 @@ class KnownJob(Job, frozen=True):
 
 
 class Jobs(Answer, frozen=True):
-    """A page of model jobs. `next` is the cursor of the next page, or null on the last page."""
+    """A page of model jobs (LLM calls). `next` is the next page's cursor, or null on the last page."""
 
     jobs: list[Job]
     next: str | None
@@ -960,7 +978,7 @@ class ListEvents(Model, frozen=True):
 
 
 class Event(Answer, frozen=True):
-    """An entry in the event log. `data` never contains a brief, input, output, error or reason."""
+    """An entry in the event log. `data` never contains a task's input, output, error or reason."""
 
     seq: int
     at: str
@@ -980,10 +998,11 @@ class Events(Answer, frozen=True):
 
 
 class Details(Model, frozen=True):
-    """The content of a workspace task.
+    """The title, description (`brief`) and input of a task in a workspace.
 
-    An agent sees the content only after its claim wins the task and the claim's proof is stored. The proof is
-    the claim's position in the log.
+    A workspace is a tenant whose agents compete for tasks by posting claims to a public, ordered log. An
+    agent sees this content only after its claim has won, and the claim's position in that log is stored as
+    proof.
     """
 
     title: Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]

@@ -45,10 +45,11 @@ def require_none(tx: Transaction, queue: QueueRow) -> None:
 
 
 def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
-    """Process one batch of a queue's overdue work, oldest first. Return the number of items processed.
+    """Process one batch of a queue's expired leases, due retries and other timed changes.
 
-    The engine calls this function when an operation raises `Overdue`, and then reruns the operation. If no
-    item could be processed, the rerun ignores this queue's overdue work.
+    Return the number of items processed, which are taken oldest first. The engine calls this function when an
+    operation raises `Overdue`, and then reruns the operation. If no item could be processed, the rerun skips
+    the check for this queue.
     """
     expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     if expired:
@@ -66,14 +67,18 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
 
 
 def settle_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
-    """Process one task if it is overdue."""
+    """Apply a timed change that has become due for one task, and return the number of tasks changed.
+
+    The change is a lease expiry, a retry or delayed start, a timeout while waiting for input, or an automatic
+    cancellation.
+    """
     task: TaskRow = tx.one("task_numbered", serial=serial)
     due = task.expires_at if task.state == LEASED else tasks.next_due(task)
     return _settle(tx, runtime, [task] if due is not None and due <= tx.now else [])
 
 
 def settle_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
-    """Dead-letter a ready task whose brief is corrupt."""
+    """Dead-letter a ready task whose stored input is corrupt."""
     failure = failures.unreadable(tx, tx.one("task_numbered", serial=serial), UNREADABLE)
     waiters = dependencies.awaiting(tx, [failure.after])
     runtime.reach("settle.read")

@@ -25,8 +25,9 @@ from tessera.storage.port import Transaction
 def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> TaskView:
     """End a live lease without counting a failure, and make the task wait for input.
 
-    The task waits until `resume` is called or `resume_within` elapses. Its running model jobs are asked to
-    stop. If the caller has an open question with the same text and schema, the task waits for that one.
+    The task waits until `resume` is called or `resume_within` elapses. Its running LLM calls (model jobs) are
+    asked to stop. `reason` is stored as a question. If the caller has already asked an unanswered question
+    with the same text and schema, that question is reused.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     schema = schema_text.stored(request.input_schema, "input_schema")
@@ -54,7 +55,10 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
 
 
 def _open_question(tx: Transaction, caller: Caller, task: TaskRow, text: str, schema: str) -> str | None:
-    """Return the id of an identical open question that the caller asked without parking the task."""
+    """Return the id of an unanswered question with the same text and schema, or None.
+
+    Only questions that the caller asked with `ask`, while keeping its lease, are considered.
+    """
     serials = json_text([task.serial])
     newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)
     for row in handover.question_rows(tx, [number.value for number in newest]):

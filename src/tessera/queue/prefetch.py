@@ -105,8 +105,8 @@ def _named_reads(operation: str, request: object) -> Iterator[Read]:
 def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
     """Yield the queries to prefetch for an enqueue.
 
-    They look up each new task's queue and lane, and every task id that the specs mention. A lane is a
-    combination of queue, kind and effect class.
+    They look up each new task's queue, every task id that the specs mention, and each task's lane (the part
+    of the queue for tasks of the same kind and side effects).
     """
     for name, kind, effect in {(spec.queue, spec.kind, spec.effect_class) for spec in specs}:
         queue = Read("queue_named", (name,))
@@ -131,14 +131,14 @@ def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _tasks_read(task_ids: list[str]) -> Read:
-    """Return the query that `tasks.tasks_by_id` runs."""
+    """Return the query that loads tasks by id. It must match the query in `tasks.tasks_by_id`."""
     if len(task_ids) == 1:
         return Read("task_named", (task_ids[0],))
     return Read("each_task_named", (json_text(task_ids),))
 
 
 def _chained_claims(calls: Calls) -> Calls:
-    """Return the claims in `submit_and_claim` requests that may lease tasks."""
+    """Extract the claim from each `submit_and_claim` request that asks for at least one task."""
     return [
         (caller, similar_claims.claim_of(request))
         for caller, request in calls
@@ -147,10 +147,10 @@ def _chained_claims(calls: Calls) -> Calls:
 
 
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
-    """Return `(kinds, effect classes, limit)` for the query that prefetches claimable tasks.
+    """Return `(kinds, effects, limit)` for the query that prefetches claimable tasks.
 
-    The first claim supplies the kinds and effect classes. Later claims may have the same API key and filters.
-    `limit` is the number of tasks that the first claim and those claims request together.
+    `kinds` and `effects` are the task filters of the first claim in `calls`. `limit` is the total number of
+    tasks requested by all claims with the same API key and filters as the first.
 
     Return None if the first claim will be rejected.
     """
@@ -238,10 +238,10 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
-    """Yield `(query, result)` pairs for the queries that would read the briefs of the tasks in `rows`.
+    """Yield `(query, result)` pairs that prefill the query cache with the task inputs in `rows`.
 
-    The rows already contain the briefs, so the queries need not run. Yield nothing if any brief was too large
-    to be included in its row.
+    A later lookup of these inputs then needs no round trip. Yield nothing if any input was too large to be
+    included in its row.
     """
     briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
     if all(brief.brief is not None for brief in briefs):

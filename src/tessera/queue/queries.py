@@ -72,7 +72,7 @@ def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) ->
 def tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTasks) -> Tasks:
     """List tasks in the queues that the caller can access, oldest first.
 
-    A page may have fewer than `limit` tasks if their briefs are large. Check `next` for more.
+    A page may have fewer than `limit` tasks if their inputs (`brief`) are large. Check `next` for more.
     """
     rows = page_of_tasks(tx, caller, request)
     page: list[TaskView] = []

@@ -1,4 +1,4 @@
-"""The `read_lease` operation, which returns a lease's contents in slices."""
+"""The `read_lease` operation, which reads a leased task's input and other large data in slices."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from tessera.storage.port import Transaction
 
 
 def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadLease) -> LeaseText:
-    """Read a byte range from one part of a live lease, such as the brief, as JSON text.
+    """Read a byte range of the data that came with a live lease, as JSON text.
 
-    Only the lease holder may read it.
+    `part` selects the data, such as `brief` (the task's input) or `notes`. Only the lease holder may read it.
     """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
@@ -37,7 +37,7 @@ def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadL
 
 
 def _part(tx: Transaction, task: TaskRow, part: str) -> bytes:
-    """Return the complete JSON text of one part of a lease, such as the brief."""
+    """Return the complete JSON text of one field of a lease, such as `brief` (the task's input)."""
     if part in Handover.__struct_fields__:
         queue = tasks.queue_of(tx, task)
         context = handover.of_task(tx, queue, task, handover.all_instructions(tx, queue, task.kind))

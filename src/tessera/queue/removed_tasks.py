@@ -45,7 +45,7 @@ def packed_key(idempotency_key: str) -> bytes:
 
 
 def own_key(task_id: str, fencing_token: int) -> str:
-    """Return the default idempotency key of a result.
+    """Return the default idempotency key for submitting a result: `<task id>:<fencing token>`.
 
     The key can be computed from the arguments, so it is never stored.
     """
@@ -55,7 +55,8 @@ def own_key(task_id: str, fencing_token: int) -> str:
 def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> str | None:
     """Return the hex hash under which a result's idempotency key is stored.
 
-    Return None if the result has no key or has the default key, which is never stored.
+    Return None if there is no key, or if the key is the default `<task id>:<fencing token>`, which is never
+    stored.
     """
     if idempotency_key is None or idempotency_key == own_key(task_id, fencing_token):
         return None
@@ -83,7 +84,7 @@ def of_tasks(tx: Transaction, task_ids: Iterable[str]) -> dict[str, list[Removed
 def visible(tx: Transaction, caller: Caller, task_id: str) -> list[RemovedTask]:
     """Return the rows that retention kept when it removed a task.
 
-    Return an empty list if the task's workspace is hidden from the caller.
+    Return an empty list if the task belongs to a workspace (a tenant) that the caller cannot see.
     """
     rows = of_tasks(tx, [task_id]).get(task_id)
     return rows if rows and grants.sees_workspace(caller, rows[-1].workspace_id) else []

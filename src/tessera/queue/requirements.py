@@ -1,7 +1,7 @@
-"""Store the requirements of workspace tasks.
+"""Store the role and capabilities that an agent needs to claim a task (its *requirement*).
 
-A requirement is the role and the capabilities that an agent needs to claim a task. Each distinct requirement
-in a queue is stored once and identified by a number.
+Only tasks in a workspace (a tenant with private queues) have a requirement. Each distinct requirement in a
+queue is stored once and identified by a number.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ def capabilities_text(capabilities: Iterable[str]) -> str:
 
 
 def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, int], list[RequirementRow]]:
-    """Look up or assign a number for each requirement in `wanted`.
+    """Look up or assign a numeric id for each (queue, role, capabilities) entry in `wanted`.
 
-    Return `(numbers, rows)`. `rows` holds the new requirements, which the caller must insert.
+    Return `(numbers, rows)`. `rows` holds the entries that are new, which the caller must insert.
     """
     numbers: dict[Wanted, int] = {}
     missing: list[RequirementRow] = []
@@ -47,8 +47,8 @@ def inherited(
 ) -> tuple[list[NewTask], list[RequirementRow]]:
     """Give the children the same required role and capabilities as their parent.
 
-    Return `(children, rows)`. `rows` holds new requirements, which the caller must insert. Requirements are
-    stored per queue, so a child in another queue may need a new one.
+    Return `(children, rows)`. The caller must insert `rows`: these copy the requirement to each child's queue
+    that does not have it yet.
     """
     if parent.requirement is None:
         return children, []
@@ -61,6 +61,6 @@ def inherited(
 
 
 def add(tx: Transaction, missing: Sequence[RequirementRow]) -> None:
-    """Insert new requirements."""
+    """Insert rows that state the role and capabilities needed to claim a task."""
     for row in missing:
         tx.save("add_requirement", row)

@@ -1,4 +1,4 @@
-"""The `resume` operation, which supplies input to a parked task."""
+"""The `resume` operation, which supplies the input that a parked (waiting) task asked for."""
 
 from __future__ import annotations
 
@@ -16,16 +16,19 @@ from tessera.storage.port import Transaction
 
 
 def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -> TaskView:
-    """Supply input to a parked task and make it ready.
+    """Supply the input that a parked (waiting) task asked for, and make the task ready.
 
-    The API key that parked the task cannot resume it, unless the key is an admin key. If `park` is set, it
-    must equal the number of times that the task has been parked.
+    The API key that parked the task cannot resume it, unless the key is an admin key.
+
+    Set `park` to the task's `parks` count to make sure that you answer the right request. The input is then
+    rejected if the task has been resumed and parked again in the meantime.
     """
     document = canonical(request.input, "input", INPUT_BYTES_MAX)
     task = resumable_task(tx, caller, request.task_id)
     if request.park is not None and request.park != task.parks:
         raise InvalidState(
-            f"park: expected {task.parks} (the number of times the task was parked), got {request.park}"
+            f"park: this answer is for request {request.park}, but the task is now waiting on its request "
+            f"{task.parks} for input: read the current question and answer that"
         )
     resumption = stored_questions.resumption(tx, runtime, caller, task, document)
     view = tasks.view(tx, caller, resumption.after)
@@ -37,7 +40,7 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
 
 
 def resumable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
-    """Return a task's row, after checking that the task is parked and that the caller may resume it."""
+    """Return a task's row, after checking that it is waiting for input and the caller may resume it."""
     task = tasks.writable_task(tx, caller, task_id)
     grants.may_start(caller, task.effect)
     require_parked(tx, task)
@@ -46,17 +49,17 @@ def resumable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
 
 
 def require_parked(tx: Transaction, task: TaskRow) -> None:
-    """Raise `InvalidState` if the task is not parked.
+    """Raise `InvalidState` if the task is not parked (waiting for input).
 
     The error says so if the task was already resumed, for example because someone submitted a form twice.
     """
     if task.state == WAITING and task.wait_reason == INPUT:
         return
     if task.parks and any(row.park == task.parks for row in tx.all("inputs_of", serial=task.serial)):
-        raise InvalidState(f"the task is not parked: it was already resumed (park {task.parks})")
+        raise InvalidState("the task is not parked: it was already resumed and needs no further answer")
     if task.state in ENDED:
         raise InvalidState(f"the task is not parked: it is {STATES[task.state]}, so it needs no answer")
     raise InvalidState(
-        "the task is not parked: it is not waiting for an answer yet. Try again once it has asked "
-        "(tessera questions list --open)"
+        "the task is not parked: it is not waiting for an answer yet. Try again when its question "
+        "appears in `tessera questions list --open`"
     )

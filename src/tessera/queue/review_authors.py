@@ -1,6 +1,8 @@
-"""Keep the author of a change from deciding on its review, whichever interface the answer comes through.
+"""Stop the author of a code change from approving or rejecting that change.
 
-The schema of a review's question names the tasks that wrote the change.
+A review is a question that a waiting task asks, with a JSON Schema for the answer. The schema's `$comment`
+lists the ids of the tasks that produced the change. The authors are the API keys and workers that submitted
+those tasks. The check applies to every interface through which an answer can arrive.
 """
 
 from __future__ import annotations
@@ -24,18 +26,29 @@ _TAG: Final = "review-of "
 
 
 def tag(task_ids: Iterable[str]) -> str:
-    """Return the `$comment` for the schema of a review of these tasks' work."""
+    """Return the text that marks a question as a code review of the changes made by `task_ids`.
+
+    The text goes in the `$comment` of the JSON Schema for the answer.
+    """
     return _TAG + " ".join(task_ids)
 
 
 def named_in(schema: Any) -> list[str]:
-    """Return the task ids in the decoded schema of a review. Other schemas have none."""
+    """Return the ids of the tasks under review, which a review's schema lists in its `$comment`.
+
+    Return an empty list if `schema` does not belong to a code review.
+    """
     comment = schema.get("$comment") if isinstance(schema, dict) else None
     return comment.split()[1:] if isinstance(comment, str) and comment.startswith(_TAG) else []
 
 
 def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow, schema: str) -> None:
-    """Raise `Forbidden` if a task is parked for a review, and the caller or `worker` may be the author."""
+    """Raise `Forbidden` if the caller is trying to answer the code review of its own change.
+
+    `parked` is the task that waits for the answer, and `schema` is the answer's JSON Schema. An answer from
+    any agent is refused, as is one from the API key or `worker` that submitted the change. Do nothing if the
+    question is not a review.
+    """
     if _TAG not in schema or not (task_ids := named_in(msgspec.json.decode(schema))):
         return
     if caller.is_agent:
@@ -53,7 +66,11 @@ def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow,
 
 
 def refuse_in_client(answer: Any) -> None:
-    """Raise `Forbidden` if an agent's process is about to send a verdict. A service cannot detect that."""
+    """Raise `Forbidden` if `answer` is a code review decision and this process belongs to an agent.
+
+    Only people may decide on reviews. The client must check this, because a remote service cannot see which
+    process sent a request.
+    """
     match answer:
         case {"commit": str(commit), "decision": "approve" | "reject" | "request-changes", **others}:
             if len(commit) in (40, 64) and others.keys() <= {"comment", "comments"} and is_agents_process():
@@ -70,9 +87,10 @@ def _from_agent() -> Forbidden:
 def _authors(
     tx: Transaction, parked: TaskRow, task_ids: list[str]
 ) -> Iterator[tuple[str | None, str | None]]:
-    """Yield the API key and the worker that submitted each task.
+    """Yield an (API key id, worker name) pair for whoever submitted each task in `task_ids`.
 
-    Only the event log has the key. Once retention has removed the event, the lander's key is assumed.
+    The key is recorded only in the event log. If retention has removed the event, fall back to the key that
+    requested the review, because agents may share that key.
     """
     last = tx.one("last_seq").value or 0
     for task in tasks.tasks_by_id(tx, task_ids).values():

@@ -98,7 +98,7 @@ class TaskRow(Row, frozen=True):
 
 
 class ReadyRow(TaskRow, frozen=True):
-    """A claimable task joined with its brief. The brief's columns are null if the brief is missing."""
+    """A claimable task with its input (`brief`). The added columns are null if the input is missing."""
 
     sha256: str | None
     brief: bytes | None
@@ -108,8 +108,8 @@ class ReadyRow(TaskRow, frozen=True):
 class KeyHolder(Row, frozen=True):
     """The latest task that was created with a given unique key.
 
-    After the task succeeds, it keeps the key for `after_end` microseconds. If `after_end` is None, the task
-    gives up the key as soon as it is claimed.
+    After the task succeeds, it keeps the key for `after_end` microseconds. If `after_end` is None, the key is
+    freed as soon as a worker claims the task.
     """
 
     unique_key: str
@@ -163,10 +163,9 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A task that is waiting for children or dependencies that are about to finish.
+    """A waiting task, with the numbers of its children and dependencies that this transaction ends.
 
-    `children` and `dependencies` say how many of each are about to finish. The task may be waiting for others
-    too.
+    The task may be waiting for others too.
     """
 
     serial: int
@@ -183,7 +182,7 @@ class ListedTask(Row, frozen=True):
 
 
 class BriefRow(Row, frozen=True):
-    """A brief's bytes, its stored hash, and the trace context of its task."""
+    """A task's input as bytes, with its stored hash and the task's trace context."""
 
     serial: int
     sha256: str
@@ -192,7 +191,7 @@ class BriefRow(Row, frozen=True):
 
 
 class BriefHash(Row, frozen=True):
-    """The stored hash of a task's brief."""
+    """The stored hash of a task's input."""
 
     serial: int
     sha256: str
@@ -214,7 +213,7 @@ class OutcomeRow(Row, frozen=True):
 
 
 class ChildRow(Row, frozen=True):
-    """A child task, with the size in bytes of its output or of the reason that it has none."""
+    """A child task. `size` is the length in bytes of its output, or of its error if it failed."""
 
     serial: int
     task_id: str
@@ -236,7 +235,7 @@ class ChildText(Row, frozen=True):
 
 
 class InputRow(Row, frozen=True):
-    """The input that resumed a parked task."""
+    """The input that was supplied to resume a parked (waiting) task."""
 
     park: int
     input: str
@@ -277,7 +276,7 @@ class StoredResultRow(Row, frozen=True):
 
 
 class JobRow(Row, frozen=True):
-    """A model job, with the id and queue of its task."""
+    """The record of an LLM call made under a lease, with the id and queue of its task."""
 
     job: int
     job_id: str
@@ -296,7 +295,7 @@ class JobRow(Row, frozen=True):
 
 
 class RunningJobs(Row, frozen=True):
-    """The number of a task's unfinished model jobs."""
+    """The number of a task's unfinished LLM calls (model jobs)."""
 
     serial: int
     jobs: int
@@ -317,7 +316,7 @@ class EventRow(Row, frozen=True):
 
 
 class ParkedRow(Row, frozen=True):
-    """An entry in the list of parked tasks."""
+    """An entry in the list of tasks that are parked (waiting for input)."""
 
     task_id: str
     queue: str
@@ -357,10 +356,10 @@ class LeafRow(Row, frozen=True):
 
 
 class RemovedTask(LeafRow, frozen=True):
-    """A row that retention keeps after removing a task.
+    """What remains of one attempt's result after retention has removed the task.
 
-    The row describes one of the task's results. If the task ended without a result, the row describes the
-    task's final state. If the row was looked up by idempotency key, `found_by` is the hex hash of that key.
+    A task has one such row for each submitted result. If the task ended without a result, the row holds its
+    final state. `found_by` is the hex hash of the idempotency key, if the lookup was by key.
     """
 
     removed_on: int
@@ -446,7 +445,7 @@ class ShownRow(Row, frozen=True):
 
 
 class TitleRow(Row, frozen=True):
-    """A task's title, or the beginning of its brief if no title was stored."""
+    """A task's title, or the beginning of its input if no title was stored."""
 
     serial: int
     title: str | None

@@ -1,7 +1,7 @@
-"""The text in which an answer's JSON Schema is stored.
+"""Normalize a JSON Schema for storage. Workers attach such schemas to the questions they ask.
 
-It is canonical JSON, except that `properties` keep their order, which is the order of a form's fields.
-Definitions are inlined, so that a schema from Pydantic or msgspec can be used as it is.
+The stored text is canonical JSON, except that `properties` keep their order, which is the order of a form's
+fields. Definitions are inlined, so that a schema from Pydantic or msgspec can be used as it is.
 
 Why: docs/decisions/json.md#input-schemas-have-bounded-cost
 """
@@ -53,7 +53,9 @@ def _inlined(schema: Any, where: str) -> Any:
     def copy(part: Any, outer: tuple[str, ...]) -> Any:
         nonlocal values_left
         if (values_left := values_left - 1) < 0:
-            raise InvalidRequest(f"{where}: too large once its references are inlined")
+            raise InvalidRequest(
+                f"{where}: the schema is too large once each `$ref` is replaced by its definition"
+            )
         if isinstance(part, list):
             return [copy(item, outer) for item in part]
         if not isinstance(part, dict):

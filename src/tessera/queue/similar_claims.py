@@ -18,7 +18,7 @@ def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
 
 
 def claim_of(request: SubmitAndClaim) -> ClaimBatch:
-    """Return the claim that follows a request's submits."""
+    """Return the claim half of a `submit_and_claim` request, as a `ClaimBatch`."""
     return ClaimBatch(
         worker=request.worker,
         queue=request.queue,

@@ -34,7 +34,8 @@ def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> 
 def fan_out(tx: Transaction, runtime: Runtime, caller: Caller, request: FanOut) -> Children:
     """Create up to 10,000 child tasks and end the lease. The parent waits until every child has finished.
 
-    Unlike `split`, this does not limit the unfinished descendants of the root task, except in a workspace.
+    `split` limits how many unfinished descendants a top-level task can have. `fan_out` applies that limit
+    only in a workspace (a tenant with private queues).
     """
     return _create_children(tx, runtime, caller, request)
 
@@ -47,7 +48,9 @@ def _create_children(tx: Transaction, runtime: Runtime, caller: Caller, request:
     task_ids = tuple(child.task_id or runtime.new_id("t_") for child in request.children)
     chosen = [child.task_id for child in request.children if child.task_id is not None]
     if tasks.named(tx, chosen) or removed_tasks.of_tasks(tx, chosen):
-        raise InvalidRequest("children: one of the task ids is already in use")
+        raise InvalidRequest(
+            "children: the `task_id` of a child is already in use: choose new ids, or omit them"
+        )
     trace = briefs.trace_of(tx, runtime, parent.task_id)
     children = [
         _child(tx, caller, parent, queue, task_ids, index, child, documents[index], trace)
@@ -75,7 +78,7 @@ def _create_children(tx: Transaction, runtime: Runtime, caller: Caller, request:
 def _briefs(request: Split | FanOut) -> list[str]:
     """Validate the parts of a split request that need no database access.
 
-    Return the children's briefs as canonical JSON.
+    Return the children's inputs as canonical JSON.
     """
     named = [child.task_id for child in request.children if child.task_id is not None]
     if len(set(named)) < len(named):
@@ -112,7 +115,10 @@ def _child(
     grants.require_task_access(caller, queue.name, kind)
     grants.require_effect_class(caller, effect)
     if effect > parent.effect:
-        raise ScopeDenied(f"children[{index}].effect_class: must not be broader than the parent's")
+        raise ScopeDenied(
+            f"children[{index}].effect_class: must not be broader than the parent's (from narrowest to "
+            "broadest: read, write-internal, write-repo, public)"
+        )
     _check_workspace(parent_queue, queue, kind, brief, f"children[{index}]")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after))
     return NewTask(
@@ -145,15 +151,17 @@ def _uses(parent: TaskRow, child: Child) -> str | None:
 
 
 def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:
-    """Raise `InvalidRequest` if a child would not be in the same workspace as its parent.
+    """Raise `InvalidRequest` if a child would not be in the same workspace (tenant) as its parent.
 
-    If the parent is in no workspace, the child must not be in one either. In a workspace, the child must also
-    have the kind and brief format of workspace tasks.
+    If the parent is in no workspace, the child must not be in one either. In a workspace, the child's kind
+    must also be `LITE`, and its input must be an object with `title`, `brief` and optionally `input`.
     """
     if queue.workspace_id != parent_queue.workspace_id:
         raise InvalidRequest(f"{place}.queue: must be in the same workspace as the parent's queue")
     if parent_queue.workspace_id is None:
         return
     if kind != LITE:
-        raise InvalidRequest(f"{place}.kind: must be {LITE} in a workspace")
+        raise InvalidRequest(
+            f"{place}.kind: must be `{LITE}`, because the parent task belongs to a workspace (a tenant)"
+        )
     brief_details.of_brief(brief, place)

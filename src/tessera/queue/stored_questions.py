@@ -1,4 +1,4 @@
-"""Store questions and answers, and resume a parked task when its question is answered."""
+"""Store questions and answers, and resume a waiting task when its question is answered."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tessera.storage.port import Overdue, Transaction
 
 
 class Resumption(Struct, frozen=True):
-    """A plan to resume a parked task.
+    """A plan to resume a task that is waiting for input.
 
     It contains the task's row before and after resuming, the input, and the question that the input answers.
     """
@@ -54,10 +54,10 @@ def resumption(
     where: str = "input",
     worker: str | None = None,
 ) -> Resumption:
-    """Plan to resume a parked task with `document` as its input.
+    """Validate `document` as the input that `task` is waiting for, and return the changes to write.
 
-    Raise `InvalidRequest` if the input does not match the schema that was given when the task was parked.
-    Raise `Forbidden` if it is a verdict on the work of the caller or of `worker`.
+    Raise `InvalidRequest` if `document` does not match the schema that the task specified. Raise `Forbidden`
+    if the task is waiting for a code review, and the caller or `worker` wrote the code.
     """
     if task.due is not None and task.due <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
@@ -71,7 +71,7 @@ def resumption(
 
 
 def write_resumption(tx: Transaction, caller: Caller, resumed: Resumption, worker: str | None) -> None:
-    """Store the input and resume the task."""
+    """Store the answer that a task was waiting for, and make the task ready again."""
     task = resumed.before
     answer = dict(serial=task.serial, park=task.parks, key_id=caller.key_id, now=tx.now)
     tx.write("insert_input", input=resumed.document, **answer)

@@ -70,7 +70,7 @@ class SubmitGroup:
         self.submitted.add(planned.before.serial)
 
     def write(self, tx: Transaction, runtime: Runtime) -> None:
-        """Write the accepted submits, and unblock the tasks that waited for them."""
+        """Save the accepted results, and unblock the tasks that were waiting for the finished tasks."""
         if self.ended:
             _write(tx, self.ended)
             dependencies.release(tx, self.waiters)
@@ -80,14 +80,14 @@ class SubmitGroup:
 def submits(
     tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Submit]]
 ) -> list[Receipt | TesseraError]:
-    """Process several callers' submits in order. A rejected submit does not affect the others."""
+    """Process submit requests from several callers in order. A rejection does not affect the others."""
     group = plan(tx, runtime, requests)
     group.write(tx, runtime)
     return group.outcomes
 
 
 def plan(tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Submit]]) -> SubmitGroup:
-    """Decide the outcome of each submit, without writing anything."""
+    """Validate each submit request and work out its changes, without writing anything."""
     group = SubmitGroup(tx, requests)
     lapsed: list[OverdueStep] = []
     for caller, request in requests:

@@ -28,11 +28,19 @@ Claims = list[tuple[Caller, ClaimBatch]]
 
 
 class BehindWaitingClaims(SubmitAndClaim, frozen=True):
-    """A request whose claim must leave the tasks and slots that its submits free to waiting claims."""
+    """A `SubmitAndClaim` request that must not overtake workers who are already waiting for a task.
+
+    If the submitted results may make a task ready or free a limited resource, this request claims nothing, so
+    that the waiting workers are served first.
+    """
 
 
 def without_claim(request: SubmitAndClaim) -> SubmitAndClaim:
-    """Return a request that leases no new task. A repeat still gets the leases of the original request."""
+    """Return a copy of `request` that submits its results but claims no new tasks.
+
+    The copy keeps its idempotency key. So if it is a retry, it still returns the leases that the first try
+    claimed.
+    """
     return structs.replace(request, limit=0)
 
 
@@ -42,7 +50,7 @@ def submit_and_lease(
     requests: Sequence[tuple[Caller, SubmitAndClaim]],
     schedules: ScheduleHooks,
 ) -> list[SubmittedAndClaimed]:
-    """Process the submits of all requests, and then their claims."""
+    """Submit the results of all `requests`, and then lease the tasks that they ask for."""
     submits = submit.plan(
         tx, runtime, [(caller, entry) for caller, request in requests for entry in request.submits]
     )
@@ -64,13 +72,20 @@ def submit_and_lease(
 
 
 def _may_share(tx: Transaction, claims: Claims) -> bool:
-    """Return True if the claims need the lock on shared resources, which submits must not wait for."""
+    """Return True if the claims may need the database lock for limits that span all queues.
+
+    The results must then be written first, so that they are not delayed by the wait for that lock.
+    """
     names = {name for _, each in claims if each.limit for name in (each.queue, *(each.queues or ())) if name}
     return shared_usage.apply_to(tx, (tx.one("queue_named", name=name) for name in sorted(names)))
 
 
 def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
-    """Return True if the submits may make a task ready, or end a lease that one of the claims repeats."""
+    """Return True if saving the submitted results could change which tasks the claims receive.
+
+    That is the case if a result may make a task ready. It is also the case if a claim is a retry (same
+    idempotency key), and a result ends a lease from its first try.
+    """
     keys = {request.idempotency_key for _, request in claims} - {None}
     return bool(submits.waiters) or any(
         planned.failure is not None or planned.before.claim_key in keys for planned in submits.ended
@@ -84,7 +99,11 @@ def _lease_afterwards(
     schedules: ScheduleHooks,
     written: SubmitGroup,
 ) -> list[Any]:
-    """Run the claims on top of the written submits if the engine can, and return each claim's outcome."""
+    """Run the claims after the results have been written, and return each claim's outcome.
+
+    If the database cannot run them now (Cloudflare D1 cannot read after a write), every outcome is None, and
+    the workers must claim again.
+    """
     claims = [
         (caller, similar_claims.claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))
         for caller, each in requests
@@ -103,7 +122,11 @@ def _lease(
     schedules: ScheduleHooks,
     unwritten: SubmitGroup | None = None,
 ) -> list[Any]:
-    """Decide the claims, write the `unwritten` submits and the new leases, and return the outcomes."""
+    """Lease tasks for `claims`, and return the outcome of each claim.
+
+    `unwritten` holds submitted results that are not saved yet. They are written after the claims' reads and
+    before the new leases.
+    """
     wanted = [(caller, request) for caller, request in claims if request.limit]
     try:
         planned = claim.plan(tx, runtime, wanted, schedules) if wanted else None

@@ -60,7 +60,7 @@ def writable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
 
 
 def is_visible(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
-    """Return True unless the task is in a workspace that is hidden from the caller."""
+    """Return True unless the task is in a workspace (tenant) that is hidden from the caller."""
     return grants.sees_workspace(caller, queue_of(tx, task).workspace_id)
 
 
@@ -130,15 +130,15 @@ def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
 
 
 def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
-    """Return the row of a task's queue. For a model job, return the queue of the job's task."""
+    """Return the row of the queue that a task, or a task's LLM call record, belongs to."""
     return tx.one("queue_numbered", queue=task.queue)
 
 
 def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
-    """Return the numbers of the queues that a query should cover, as a JSON array such as `[3]`.
+    """Return the ids of the queues that a query should search, as a JSON array such as `[3]`.
 
-    If `queue` is given, check that the caller can access it and return only its number. Otherwise return the
-    result of `all_covered`.
+    If `queue` is given, check that the caller can access it and return only its id. Otherwise return the ids
+    of all queues that the caller can access, or None if the caller is unrestricted.
     """
     if queue is None:
         return all_covered(tx, caller)
@@ -146,7 +146,7 @@ def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
 
 
 def all_covered(tx: Transaction, caller: Caller) -> str | None:
-    """Return the numbers of the queues that the caller can access, as a JSON array, or None for all."""
+    """Return the ids of the queues that the caller can access, as a JSON array, or None for all."""
     if caller.queues is None and caller.admin:
         return None
     return json_text([row.queue for row in visible_queues(tx, caller) if grants.sees_queue(caller, row.name)])
@@ -253,7 +253,11 @@ def next_due(task: TaskRow | NewTask) -> int | None:
 
 
 def missing_lanes(tx: Transaction, wanted: set[tuple[int, str, int]]) -> list[tuple[int, str, int]]:
-    """Return the (queue, kind, effect) combinations in `wanted` that have no row in the `lanes` table yet."""
+    """Return the entries of `wanted` that have no row in the `lanes` table yet.
+
+    A lane is the part of a queue for tasks of one kind and one effect class (allowed side effects). Each
+    entry is a (queue, kind, effect class) tuple.
+    """
     return [
         (queue, kind, effect)
         for queue, kind, effect in sorted(wanted)
@@ -262,7 +266,10 @@ def missing_lanes(tx: Transaction, wanted: set[tuple[int, str, int]]) -> list[tu
 
 
 def add_lanes(tx: Transaction, missing: list[tuple[int, str, int]]) -> None:
-    """Insert a row into the `lanes` table for each (queue, kind, effect) combination."""
+    """Create a lane for each (queue, kind, effect class) tuple in `missing`.
+
+    A lane is the part of a queue for tasks of one kind and one effect class (allowed side effects).
+    """
     for queue, kind, effect in missing:
         tx.write("add_lane", queue=queue, kind=kind, effect=effect)
 
@@ -270,10 +277,10 @@ def add_lanes(tx: Transaction, missing: list[tuple[int, str, int]]) -> None:
 def add_all(
     tx: Transaction, new: Sequence[NewTask], event: str, key_id: str | None, data: Mapping[str, str]
 ) -> None:
-    """Insert new tasks and their briefs, update the task counts, and record an event for each task.
+    """Insert new tasks and their inputs, update the task counts, and record an event for each task.
 
-    `data` is the JSON event data, keyed by task id. Each task's lane (combination of queue, kind and effect
-    class) must already exist. Each dependency must already exist or come earlier in `new`.
+    `data` is the JSON event data, keyed by task id. First call `add_lanes` for any task that needs a new
+    lane. Each dependency must already exist or come earlier in `new`.
     """
     if not new:
         return
@@ -308,7 +315,7 @@ def add_all(
 
 
 def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
-    """Convert a task row to its API model. The brief is null if the caller may not see it."""
+    """Convert a task row to its API model. The input (`brief`) is null if the caller may not see it."""
     leased, parked = task.state == LEASED, task.state == WAITING and task.wait_reason == INPUT
     brief = briefs.intact(tx, task) if shows_brief(caller, task) else None
     return TaskView(
@@ -347,9 +354,10 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
 
 
 def shows_brief(caller: Caller, task: TaskRow) -> bool:
-    """Return True if the caller may see a task's brief.
+    """Return True if the caller may see a task's input.
 
-    An API key that belongs to a workspace may see the brief only while it holds the task's lease.
+    An API key that is restricted to a workspace (a tenant) may see the input only while it holds the task's
+    lease.
     """
     return caller.workspace_id is None or (task.state == LEASED and task.key_id == caller.key_id)
 

@@ -1,4 +1,4 @@
-"""Derive a task's title from a descriptive field of its brief, or from the brief's first words."""
+"""Derive a task's title from its JSON input: from a field such as `subject`, or the first words."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def given(title: str | None) -> str | None:
 
 
 def of_task(title: str | None, brief: str) -> str:
-    """Return the explicit title, or one derived from the brief if there is none."""
+    """Return `title`, or a title derived from `brief` (the task's input) if `title` is blank."""
     return given(title) or of_brief(brief)
 
 
 def of_brief(brief: str) -> str:
-    """Return a one-line title from a descriptive field of the brief, or from its first words.
+    """Derive a one-line title from `brief`, a task's JSON input.
 
-    An empty brief has an empty title.
+    Use a descriptive field such as `subject`, or else the first words. An empty object has an empty title.
     """
     if brief == "{}":
         return ""
@@ -50,9 +50,9 @@ def of_brief(brief: str) -> str:
 
 
 def of_beginning(brief: str) -> str:
-    """Derive a title from the beginning of a brief.
+    """Derive a title from the first characters of a task's JSON input.
 
-    The text may be cut off anywhere, so it need not be valid JSON.
+    `brief` may be cut off anywhere, so it need not be valid JSON.
     """
     for pattern in _patterns() if '":"' in brief else ():
         if (found := pattern.search(brief)) and (value := _plain(found[1])):

@@ -50,7 +50,7 @@ class NewTask(Struct, frozen=True):
     def state(self) -> int:
         """The initial state: `WAITING` if a dependency or a child is unfinished, otherwise `READY`.
 
-        A new task has children only if it replaces a requeued parent.
+        A new task can already have children if it was created by requeuing a task that had children.
         """
         return WAITING if self.pending_deps or self.pending_children else READY
 
@@ -98,7 +98,8 @@ def leased(
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """Extend a lease after a heartbeat. Only the expiry time changes.
 
-    For a workspace task, the expiry time never moves earlier.
+    The new expiry time comes from the queue's heartbeat settings. A task in a workspace (a tenant with
+    private queues) may have been given a longer lease than that, and its lease is never shortened.
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
@@ -149,10 +150,10 @@ def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_second
 
 
 def voided(task: TaskRow, now: int) -> TaskRow:
-    """Increment a ready task's fencing token after a lite claim in which no agent got the lease.
+    """Increment a ready task's fencing token, to invalidate the pending claims on the task.
 
-    In a lite claim, agents compete for a task by writing messages to an ordered log. Each message contains
-    the fencing token. A late message has the old token, so it cannot win the next round.
+    This applies to claims that are decided by a public, ordered log (lite claims), after a round in which no
+    agent got the lease. Each claim names the token, so a late claim from that round can no longer win.
     """
     return replace(task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1)
 
@@ -272,7 +273,7 @@ def dismissed(task: TaskRow, reason: str | None) -> TaskRow:
 
 
 def unreadable(task: TaskRow, now: int, error: str) -> TaskRow:
-    """Dead-letter a ready task whose brief is corrupt."""
+    """Dead-letter a ready task whose stored input is corrupt."""
     return replace(_with_state(task, now, DEAD), last_error=error)
 
 
@@ -297,7 +298,10 @@ def _with_state(task: TaskRow, now: int, state: int) -> TaskRow:
 
 
 def _wait_reason(task: TaskRow | NewTask) -> int | None:
-    """Return what a task is waiting for: `CHILDREN`, `DEPENDENCIES` or None. The task must not be parked."""
+    """Return `CHILDREN` or `DEPENDENCIES` if the task has unfinished ones, otherwise None.
+
+    Do not call this for a task that is waiting for input.
+    """
     if task.pending_children:
         return CHILDREN
     return DEPENDENCIES if task.pending_deps else None

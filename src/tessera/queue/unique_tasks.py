@@ -63,9 +63,10 @@ def holds_key(holder: KeyHolder, now: int) -> bool:
 
 
 def after_end(spec: TaskSpec) -> int | None:
-    """Return how many microseconds a task keeps its unique key after succeeding.
+    """Return for how many microseconds a task that has succeeded still blocks duplicates.
 
-    Return None if the key is freed as soon as the task is claimed.
+    A duplicate is a new task with the same `unique_key`. Return None if duplicates are allowed as soon as the
+    task is claimed.
     """
     if spec.unique_until == CLAIMED:
         return None
@@ -73,7 +74,7 @@ def after_end(spec: TaskSpec) -> int | None:
 
 
 class Inheritance:
-    """Transfers unique keys from requeued tasks to the tasks that replace them."""
+    """Passes a failed task's `unique_key` on to the new task that a requeue creates in its place."""
 
     def __init__(self, tx: Transaction) -> None:
         self._tx = tx
@@ -82,9 +83,9 @@ class Inheritance:
         self._taken: dict[tuple[int, str], str] = {}  # keys taken by successors in this transaction
 
     def load(self, queues: Mapping[int, int]) -> None:
-        """Load the unique keys of requeued tasks, and find the task that currently holds each key.
+        """Load the `unique_key` of each task to requeue, and find which task holds that key now.
 
-        `queues` maps the serial (row number) of each requeued task to the queue of its replacement.
+        `queues` has the form `{task serial (row number): id of the queue in which to look up the key}`.
         """
         wanted: dict[int, set[str]] = {}
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
@@ -93,10 +94,10 @@ class Inheritance:
         self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Return `new` with the unique key that it inherits, if any.
+        """Return `new` with the `unique_key` of the failed task that it replaces, if that had one.
 
-        `new` replaces requeued tasks, and `lineage` lists their serials (row numbers). Call `load` with those
-        serials first. Raises `InvalidState` if another task holds the key.
+        `lineage` lists the serials (row numbers) of all tasks in the failed task's chain of requeues. Call
+        `load` with those serials first. Raises `InvalidState` if another task holds the key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:
@@ -161,4 +162,7 @@ def validate_uniqueness(spec: TaskSpec) -> None:
     if spec.unique_key is None and (spec.unique_until is not None or spec.unique_seconds):
         raise InvalidRequest("unique_key: required when unique_until or unique_seconds is set")
     if spec.unique_until == CLAIMED and spec.unique_seconds:
-        raise InvalidRequest("unique_seconds: cannot be combined with unique_until 'claimed'")
+        raise InvalidRequest(
+            "unique_seconds: cannot be combined with unique_until 'claimed', which frees the key before "
+            "the task ends: omit one of the two"
+        )

@@ -1,4 +1,5 @@
-"""Full-text search over records and objects (together called nouns), and lookup of reflexes.
+"""Search stored data: JSON records, files (objects), saved procedures and past failures.
 
-A reflex is a record that maps a situation to the step to take.
+The code calls a record or object a *noun*. A *reflex* is a saved procedure: a record with a `trigger`, such
+as "the build runs out of disk", and the `step` to take in that situation.
 """

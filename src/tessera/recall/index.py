@@ -41,7 +41,7 @@ def index_record(tx: Transaction, row: RecordRow, brief: str = "", together: int
     """Index a record's latest version.
 
     `together` is the number of records in the same write. Those records share one size limit for indexed
-    text. If the record describes a dead task, `brief` is the start of that task's brief.
+    text. If the record describes a dead task, `brief` is the start of that task's input.
     """
     share = plain_text.share_of(together)
     _index_value(tx, row.store, row.key, row.version, row.value.encode(), brief, share)
@@ -59,16 +59,16 @@ def index_object(tx: Transaction, bucket: str, row: ObjectRow, beginning: bytes)
 
 
 def beginning(tx: Transaction, publication: Publication) -> bytes:
-    """Return the first bytes of the content that is about to be published."""
+    """Return the first bytes of an uploaded file that is about to be stored as an object."""
     known = None if publication.known is None else publication.known.upload
     return _beginning(tx, publication.staged.upload or known)
 
 
 def brief_beginning(tx: Transaction, task_id: str) -> str:
-    """Return the start of a task's brief as plain text, or an empty string if the brief is unreadable.
+    """Return the start of a task's input as plain text, for the search index.
 
-    The text goes into the search index, which any API key with the store scope can search. A workspace's
-    tasks are private, so the result is also empty for a task in a workspace.
+    Return an empty string if the input is unreadable. Also return an empty string for a task in a workspace
+    (a tenant with private queues), because keys outside the workspace can search the index.
     """
     row: ChunkRow | None = tx.one("brief_beginning", task_id=task_id, bytes=TRIGGER_CHARS_MAX)
     if row is None or not row.bytes:  # SQLite's substr of an empty blob is NULL
@@ -77,7 +77,7 @@ def brief_beginning(tx: Transaction, task_id: str) -> str:
 
 
 def brief_words(start: bytes) -> str:
-    """Extract searchable text from the first bytes of a dead task's brief."""
+    """Extract searchable text from the first bytes of a dead task's JSON input."""
     extracted = plain_text.of_bytes(start, len(start) < TRIGGER_CHARS_MAX, "application/json", "")
     return f"{extracted.title} {extracted.text}"
 
@@ -90,8 +90,8 @@ def needs_backfill(tx: Transaction) -> bool:
 def catch_up(tx: Transaction, runtime: Runtime) -> int:
     """Index the next batch of records or objects that were stored before an upgrade, in key order.
 
-    This runs as background maintenance. Always returns 0, so that the caller does not count the batch as
-    overdue tasks.
+    This runs as background maintenance. The maintenance loop adds up return values to count the tasks that it
+    has changed, so this always returns 0.
     """
     row = tx.one("catch_up_from")
     if row is None:
@@ -169,7 +169,7 @@ def _index_value(
 
 
 def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: str) -> dict[str, object]:
-    """Return the parameters of the `index_noun` statement for a record or object."""
+    """Return the parameters of the SQL statement that adds a record or object to the search index."""
     words = dict(title=indexable(f"{title} {key}"), text=indexable(text))
     return dict(in_bucket=in_bucket, place=place, key=key, **words)
 
@@ -177,7 +177,7 @@ def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: st
 def reflex_index_statements(
     store: str, key: str, warns: int, text: str
 ) -> list[tuple[str, dict[str, object]]]:
-    """Return the statements, with their parameters, that index a saved step (reflex) or a dead task."""
+    """Return the SQL statements and parameters that index a reflex (saved procedure) or dead task."""
     params: dict[str, object] = dict(store=store, key=key, warns=warns)
     return [
         ("index_reflex", params | dict(text=indexable(text))),
@@ -191,7 +191,7 @@ def _index_noun(tx: Transaction, noun: NounRow) -> None:
 
 
 def _index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
-    """Index a record that describes a saved step (reflex) or a dead task.
+    """Index a record that describes a reflex (a saved procedure) or a dead task.
 
     `text` is None if the record is not a valid description of either. The record is then indexed with empty
     text.

@@ -47,7 +47,7 @@ class Phrase(Struct, frozen=True):
     Attributes:
         term: The text to look up in the index.
         is_prefix: True if words that start with the term also match.
-        pieces: The normalized fragments that a matching text contains.
+        pieces: The runs of letters and digits in the term, such as `("src", "main")` for `src/main`.
     """
 
     term: str
@@ -55,7 +55,7 @@ class Phrase(Struct, frozen=True):
     pieces: tuple[str, ...]
 
     def within(self, text: str) -> bool:
-        """Return True if a normalized text contains all of this term's pieces."""
+        """Return True if the normalized `text` contains every word of this search term."""
         return all(piece in text for piece in self.pieces)
 
 

@@ -1,4 +1,4 @@
-"""Request and response models for searching records and objects, and for finding saved steps (reflexes)."""
+"""Request and response models for searching records, objects and reflexes (saved procedures)."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ class SearchNouns(Model, frozen=True):
 
 
 class NounScent(Answer, frozen=True):
-    """A search result: a short summary of a record or object.
+    """One search result: a preview ("scent") of a stored record or file ("noun").
 
     The title and summary together have at most 150 tokens, at four bytes per token. `ref` is `store/key` for
-    a record and `bucket/key` for an object. `bucket` is null for a record, and `store` is null for an object.
-    `size` is in bytes.
+    a record and `bucket/key` for a file (object). `bucket` is null for a record, and `store` is null for an
+    object. `size` is in bytes.
     """
 
     ref: str
@@ -48,16 +48,16 @@ class NounScent(Answer, frozen=True):
 
 
 class Nouns(Answer, frozen=True):
-    """Search results, best match first."""
+    """The stored records and files (together called nouns) that match a search, best match first."""
 
     nouns: list[NounScent]
 
 
 class NounRef(Model, frozen=True):
-    """A reference to a record or object. `place` is the name of the record store or bucket.
+    """A reference to a JSON record in a record store, or to a file (object) in a bucket.
 
-    If a record store and a bucket have the same name, `home` selects which to use. By default the bucket is
-    tried first.
+    `place` is the name of the store or bucket. If a store and a bucket have the same name, set `home` to
+    `store` or `bucket` to choose. By default the bucket is tried first.
     """
 
     place: Name
@@ -66,7 +66,7 @@ class NounRef(Model, frozen=True):
 
 
 class NounVersion(Answer, frozen=True):
-    """One version of a record or object, with its size in bytes."""
+    """One version of a stored JSON record or file, with its size in bytes."""
 
     version: int
     size: int
@@ -74,7 +74,7 @@ class NounVersion(Answer, frozen=True):
 
 
 class Noun(Answer, frozen=True):
-    """The metadata of a record or object, and its recent versions, newest first."""
+    """The metadata of a stored JSON record or file, and its recent versions, newest first."""
 
     ref: str
     store: str | None
@@ -113,17 +113,20 @@ class NounText(Answer, frozen=True):
 
 
 class MatchReflex(Model, frozen=True):
-    """A request to find saved steps (reflexes) and dead tasks. `query` describes the work to be done."""
+    """A request for the reflexes (saved procedures) and dead tasks that resemble planned work.
+
+    `query` describes the work to be done.
+    """
 
     query: Query
     limit: Scents = limits.SCENTS_DEFAULT
 
 
 class ReflexMatch(Answer, frozen=True):
-    """A saved step that matches the query.
+    """A reflex (a saved procedure) that matches the query. `step` says what to do.
 
-    The query is compared with the step's trigger, the situation that the step applies to. `exact` is true if
-    the two are equal.
+    The query is compared with the reflex's trigger, which describes when the procedure applies. `exact` is
+    true if the query equals the trigger.
     """
 
     key: str
@@ -142,7 +145,7 @@ class DeadEnd(Answer, frozen=True):
 
 
 class Recalled(Answer, frozen=True):
-    """The saved steps (`matches`) and dead tasks (`warnings`) that match a query, most similar first."""
+    """The saved procedures (`matches`) and dead tasks (`warnings`) that match a query, best first."""
 
     matches: list[ReflexMatch]
     warnings: list[DeadEnd]

@@ -168,7 +168,10 @@ def _lines_of(value: Any) -> Iterator[str]:
 
 
 def share_of(nouns: int) -> int:
-    """Return the most bytes of text to index per item, in a write of `nouns` records or objects."""
+    """Return the maximum bytes of text to index for each record or object in a batch write.
+
+    `nouns` is the number of records or objects in the batch.
+    """
     return min(NOUN_TEXT_BYTES_MAX, BATCH_TEXT_BYTES_MAX // nouns)
 
 

@@ -1,4 +1,4 @@
-"""Database rows for the search index and reflexes."""
+"""Database rows for the search index and for reflexes (saved procedures)."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ class FoundNoun(NounRow, frozen=True):
 
 
 class ReflexRow(Row, frozen=True):
-    """An index entry for a saved step (reflex) or a dead task.
+    """An index entry for a reflex (a saved procedure) or a dead task.
 
-    `key` is the record's key. `text` is the normalized text that queries are compared with.
+    `key` is the reflex's key or the task's id. `text` is the normalized text to compare with queries.
     """
 
     key: str

@@ -1,7 +1,7 @@
-"""Read-only operations that search and read records and objects, and look up reflexes.
+"""Read-only operations that search and read records, objects and reflexes.
 
-A reflex is a record that maps a situation to the step to take. The index is updated with every write, so
-results always reflect the latest commit.
+A reflex is a saved procedure: a record with a `trigger` that describes a situation, and the `step` to take in
+that situation. The index is updated with every write, so results always reflect the latest commit.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
 
 
 def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) -> Noun:
-    """Return the metadata and recent versions of a record or object, without its content."""
+    """Return the metadata and recent versions of a noun (a stored record or file), not its content."""
     grants.require_store_scope(caller)
     bucket, version = _head(tx, request)
     if bucket is not None:
@@ -108,9 +108,9 @@ def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) ->
 
 
 def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNoun) -> NounText:
-    """Read a byte range of a record or object as text.
+    """Read a byte range of a noun (a stored JSON record or file) as text.
 
-    An object is verified against its hash first. Content that is not UTF-8 is rejected and must be read with
+    A file is verified against its hash first. Content that is not UTF-8 is rejected and must be read with
     `get_object`.
     """
     grants.require_store_scope(caller)
@@ -142,10 +142,10 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
 
 
 def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: MatchReflex) -> Recalled:
-    """Find saved steps (reflexes) and dead tasks that resemble the query.
+    """Find reflexes (saved procedures) and dead tasks that resemble the query.
 
     Each reflex has a trigger, which describes when to use it. The query is compared with that trigger, and
-    with each dead task's kind, brief and error. A dead task is omitted if it was requeued and then succeeded.
+    with each dead task's kind, input and error. A dead task is omitted if it was requeued and then succeeded.
     """
     grants.require_store_scope(caller)
     query, terms = index_words.folded(request.query), index_words.loosened(index_words.phrases(request.query))
@@ -252,9 +252,10 @@ def _match(tx: Transaction, key: str, score: float) -> ReflexMatch | None:
 
 
 def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
-    """Build the warning about the dead task with id `key`.
+    """Build the `match_reflex` result which warns that a similar task (with id `key`) has failed.
 
-    Returns None if the task's record is missing or damaged, or if the task was requeued and has succeeded.
+    Returns None if the record of the failure is missing or damaged, or if the task was requeued and has
+    succeeded.
     """
     value = _value(tx, TOMBSTONES, key)
     if value is None or tx.one("succeeded_since", task_id=key).value:

@@ -1,4 +1,4 @@
-"""Score how similar a query is to a saved step (reflex) or a dead task, using rapidfuzz.
+"""Score how similar a query is to a reflex (a saved procedure) or a dead task, using rapidfuzz.
 
 The score is the mean of the token-set and token-sort ratios. The first alone would make one shared word a
 perfect match, and the second alone penalizes short queries against long texts.
@@ -18,7 +18,7 @@ _SEPARATORS = re.compile(r"[\W_]+")
 
 
 def trigger_of(value: Any) -> str | None:
-    """Return the normalized `trigger` field of a saved step (reflex), which queries are compared with.
+    """Return the normalized `trigger` of a reflex: the text that says when its procedure applies.
 
     Returns None if `value` lacks a `step` field or a non-empty `trigger` string.
     """
@@ -31,9 +31,10 @@ def trigger_of(value: Any) -> str | None:
 
 
 def dead_end_of(value: Any, brief: str) -> str | None:
-    """Return the searchable text for a dead task: its normalized kind, last error and brief, one per line.
+    """Return the searchable text for a dead task: its kind, last error and input, one per line.
 
-    `value` is the record that describes the dead task. Returns None if the record is invalid.
+    `value` is the record that describes the dead task, and `brief` is the task's input. Each line is
+    normalized. Returns None if the record is invalid.
     """
     if not isinstance(value, dict) or not isinstance(value.get("kind"), str):
         return None

@@ -51,9 +51,11 @@ class Term(Answer, frozen=True):
 class Retention(Answer, frozen=True):
     """All retention periods, and the state of the Merkle tree that holds the receipts of removed tasks.
 
-    `receipts` is the number of leaves in the tree. `public_key` verifies `signed_root`. The key and the root
-    are null until a task has been removed. The periods for transcripts are in `transcript_terms`, because
-    earlier clients reject them in `terms`.
+    `terms` lists the retention periods. Those for transcripts are listed separately in `transcript_terms`,
+    for compatibility with older clients.
+
+    `receipts` is the number of leaves in the tree. `public_key` verifies `signed_root`. Both are null until a
+    task has been removed.
     """
 
     terms: list[Term]
@@ -66,8 +68,8 @@ class Retention(Answer, frozen=True):
 class Expired(Answer, frozen=True):
     """A preview of what a retention period would remove now.
 
-    `number` is an upper bound, because expired data is kept while an unfinished task needs it. `oldest_at` is
-    the time of the oldest item.
+    `number` is how many items are older than the period. Fewer may be removed, because data is kept while an
+    unfinished task needs it. `oldest_at` is the time of the oldest item.
     """
 
     what: What
@@ -85,17 +87,17 @@ class Removed(Answer, frozen=True):
 
 
 class RemovedRef(Model, frozen=True):
-    """A request for a removed task's receipts and their proofs."""
+    """A request for a removed task's receipts, with proofs that a signed Merkle tree includes them."""
 
     task_id: KnownId
     size: Leaves | None = None  # leaf count of an earlier root (its second line); default: the current root
 
 
 class KeptReceipt(Answer, frozen=True):
-    """The receipt of one result of a removed task, with its inclusion proof.
+    """The receipt of one result of a removed task, with proof that the signed Merkle tree includes it.
 
-    `sha256` is null if the task ended without a result. `proof` lists the hashes that lead from `leaf` to the
-    tree's root.
+    `sha256` is null if the task ended without a result. `leaf` is the receipt's index in the tree, and
+    `proof` lists the hashes on the path from there to the root.
     """
 
     fencing_token: int

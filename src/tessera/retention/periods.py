@@ -59,7 +59,10 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
 
 
 def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Retention:
-    """Return all retention periods with their removal counts, and the signed root of the receipt tree."""
+    """List all retention periods, with the number of items that each has removed.
+
+    The response also has the signed root of the Merkle tree that holds the receipts of removed tasks.
+    """
     grants.require_admin(caller)
     rows: list[TermRow] = tx.all("retention_terms")
     removed = _removed_by_period(tx.all("retention_progress"), RetentionPeriods(rows))
@@ -147,7 +150,8 @@ def _check_target(tx: Transaction, caller: Caller, what: str, name: str) -> None
         queue: QueueRow = get_queue(tx, caller, name)
         if queue.workspace_id is not None and what == "tasks":
             raise InvalidState(
-                "tasks in a workspace's queue cannot be removed: they are needed to verify claims"
+                "this queue belongs to a workspace (a tenant), so its tasks cannot be removed: auditors "
+                "need them to verify which agent won each task"
             )
     elif what == "objects":
         require_bucket(tx, name)

@@ -32,12 +32,14 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     if request.size is not None:
         if request.size > log.size:
             raise NotFound(
-                f"size: the tree has only {log.size} leaves: "
-                "the signed root is newer than this store's data, or is from another store"
+                f"size: the tree has only {log.size} leaves (receipts of removed tasks), so a signed root "
+                "of this size is newer than this store's data, or is from another store"
             )
         rows = [row for row in rows if row.leaf < request.size]
         if not rows:
-            raise NotFound("size: this signed root is older than the task's removal: use a later root")
+            raise NotFound(
+                "size: the signed root of this size was created before the task was removed: use a later root"
+            )
         peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
         log = replace(log, size=request.size, peaks=peaks)
     root, key = receipt_log.root_of(tx, log)

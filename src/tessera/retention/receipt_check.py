@@ -1,4 +1,4 @@
-"""Recompute the receipt tree from its leaves, and compare it with saved signed roots."""
+"""Recompute the Merkle tree of removed tasks' receipts, and compare it with saved signed roots."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ def problems(
     log: ReceiptLog | None = tx.one("receipt_log")
     if log is None:
         if roots:
-            raise InvalidRequest("this store has no signed root, because retention has not removed any tasks")
+            raise InvalidRequest(
+                "cannot check the signed root: this store has no Merkle tree of receipts, because "
+                "retention has not removed any tasks yet"
+            )
         return
     saved_roots = sorted(
         (signed_roots.verified_root(note, log.secret) for note in roots), key=lambda root: root.size

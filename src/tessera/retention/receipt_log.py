@@ -26,7 +26,7 @@ _NO_RECEIPT: Final = "-"  # replaces the receipt of a task that ended without a 
 
 
 class KeptTask(Struct, frozen=True):
-    """A row to insert into `removed_tasks`."""
+    """The receipt that is kept when a task is removed, as a row of the `removed_tasks` table."""
 
     leaf: int
     task: str
@@ -40,7 +40,7 @@ class KeptTask(Struct, frozen=True):
 
 
 class KeptKey(Struct, frozen=True):
-    """A row to insert into `removed_keys`."""
+    """The hash of an idempotency key that is kept when a task is removed, as a `removed_keys` row."""
 
     key: str
     leaf: int
@@ -71,9 +71,9 @@ class ReceiptWriter:
         sha256: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
-        """Add a leaf for a task's result.
+        """Append the receipt of a task's result to the Merkle tree.
 
-        If the task ended without a result, the leaf records its final state.
+        If the task ended without a result, the new leaf records its final state.
         """
         key_hash = removed_tasks.key_hash(task_id, fencing_token, idempotency_key)
         self.add_kept(task_id, lane, fencing_token, state, at, sha256, key_hash, self._day)
@@ -89,9 +89,9 @@ class ReceiptWriter:
         key_hash: str | None,
         removed_on: int,
     ) -> None:
-        """Add a leaf, like `add`, but take the hash of the idempotency key instead of the key.
+        """Append a receipt to the Merkle tree, given only the hash of its idempotency key.
 
-        `removed_on` is the day on which the task was removed.
+        `removed_on` is the day on which the task was removed, in days since 1970.
         """
         leaf = self._tree.size
         if key_hash is not None:
@@ -131,10 +131,10 @@ class ReceiptWriter:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Drop any pending idempotency key that is already stored for another removed task.
+        """Avoid storing an idempotency key hash that is already stored for another removed task.
 
-        An import can create such a duplicate. An export holds only the hashes of removed tasks' keys, so the
-        import cannot compare them with the keys of this store's results.
+        Such a duplicate arises when an import brings in a removed task whose result was submitted with the
+        same key as a result in this store. The new receipt is then stored without its key.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}

@@ -43,7 +43,7 @@ def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 def remove_next(tx: Transaction, runtime: Runtime) -> int:
     """Remove one page of expired data. The background expiry job (the reaper) calls this function.
 
-    Always returns 0, so that the reaper does not count removals as overdue work.
+    The reaper adds up return values to count the tasks that it has changed, so this always returns 0.
     """
     _remove_page(tx, runtime)
     return 0
@@ -57,8 +57,8 @@ def is_due(tx: Transaction) -> bool:
 def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
     """Restart every scan for expired data, beginning at the oldest data.
 
-    Always returns 1, which the engine adds to `tx.overdue_processed`. The engine then reruns
-    `remove_expired`. The nonzero count tells that operation that the scans were already restarted.
+    Always returns 1. This makes `tx.overdue_processed` nonzero when the engine reruns `remove_expired`, so
+    that the scans are restarted only once per call.
     """
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")

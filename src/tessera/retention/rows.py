@@ -52,10 +52,10 @@ class EndedTask(Row, frozen=True):
 
 
 class WaiterRow(Row, frozen=True):
-    """A group of tasks that wait for the task `serial`. Each is its parent or depends on it.
+    """A summary of the parents and dependents of one task, grouped by queue, state and dismissal.
 
-    The tasks in a group have the same `queue`, `state` and `is_dismissed`. `updated_at` is the last time that
-    any of them changed.
+    `serial` is the row number of the task that they wait for. `updated_at` is the last time that any task in
+    the group changed.
     """
 
     serial: int
@@ -112,7 +112,7 @@ class Neighbour(Row, frozen=True):
     """A task that stays in the store while tasks linked to it are removed.
 
     `children`, `dependencies` and `dependents` count the linked tasks that are being removed. `is_orphaned`
-    is 1 if this task replaced a requeued task that is being removed.
+    is 1 if this task was created by a requeue, and the original task is being removed.
     """
 
     serial: int
@@ -124,7 +124,7 @@ class Neighbour(Row, frozen=True):
 
 
 class CostRow(Row, frozen=True):
-    """The cost of one day's model jobs for one queue, worker and model."""
+    """The cost of one day's LLM calls for one queue, worker and model."""
 
     day: int
     queue: int

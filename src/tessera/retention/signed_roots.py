@@ -1,4 +1,4 @@
-"""Sign and verify roots of the receipt tree.
+"""Sign and verify roots of the Merkle tree that holds the receipts of removed tasks.
 
 The format is that of transparency logs: a checkpoint (C2SP tlog-checkpoint) with an Ed25519 signature (C2SP
 signed-note).
@@ -35,7 +35,10 @@ def new_secret() -> bytes:
 
 
 def public_key(secret: bytes, origin: str) -> str:
-    """Return the public key as text: the tree's name (`origin`), the key id and the key, joined by `+`."""
+    """Return the public key that verifies signed Merkle roots, as `<origin>+<key id>+<key>`.
+
+    `origin` is the name of the Merkle tree.
+    """
     public = _public(secret)
     return f"{origin}+{_key_id(origin, public).hex()}+{b64encode(_ED25519 + public).decode()}"
 
@@ -51,7 +54,10 @@ def signed(root: Root, secret: bytes) -> str:
 
 
 def verified_root(note: str, secret: bytes) -> Root:
-    """Parse a signed root. Raise `InvalidRequest` unless it was signed with `secret`."""
+    """Verify and parse `note`, the signed text of a Merkle tree's root.
+
+    Raise `InvalidRequest` unless it was signed with the private key `secret`.
+    """
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 

@@ -62,9 +62,7 @@ class RetentionPeriods:
         self.data_types = {row.what for row in rows}
 
     def has(self, what: str, name: str) -> bool:
-        """Return True if this data type and name have their own retention period. A default does not
-        count.
-        """
+        """Return True if this data type and name have their own retention period, not just a default."""
         return (what, name) in self._periods
 
     def period_us(self, what: str, name: str) -> int | None:
@@ -73,7 +71,7 @@ class RetentionPeriods:
 
 
 def periods(tx: Transaction) -> RetentionPeriods:
-    """Load all retention periods, including the default for transcripts if the store has any."""
+    """Load all retention periods. If any transcripts are stored, include their default period."""
     defaults = [_TRANSCRIPTS_DEFAULT] if tx.one("last_task_with_transcript").value else []
     return RetentionPeriods([*defaults, *tx.all("retention_terms")])
 

@@ -132,9 +132,9 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def expired_page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
-    """Read the next page of tasks.
+    """Read the next page of a queue's finished tasks.
 
-    Return its expired tasks, the next cursor, and whether the scan is finished.
+    Return `(expired tasks, next cursor, True if the scan is finished)`.
     """
     cutoff = sweep.cutoff(tx.now)
     page: list[EndedTask] = tx.all(
@@ -146,15 +146,19 @@ def expired_page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, b
 
 
 def _within_family(root: EndedTask) -> str:
-    """Return the cursor that continues at `root`. The sign records that its family is partly removed."""
+    """Return the scan cursor that resumes at `root`, after some of its descendants were removed.
+
+    A leading `+` marks this case, so that the descendants are not all checked again.
+    """
     return f"+{root.serial - 1}"
 
 
 def _family(tx: Transaction, needs: NeededTasks, root: EndedTask, is_begun: bool) -> list[EndedTask]:
-    """Return the descendants of `root`, deepest first, followed by `root` itself.
+    """Return the tasks to remove with `root`: its descendants, deepest first, then `root` itself.
 
-    If the tasks do not all fit on one page, only some descendants are returned. The list is empty if any
-    descendant must be kept. Only the first page checks the whole family, which may be very large.
+    Return an empty list if any descendant must be kept. A large tree is removed in several transactions, so
+    the list may hold only some descendants, without `root`. `is_begun` is True after the first of those
+    transactions, and skips the expensive check of the whole tree.
     """
     cutoffs = json_text(sorted(needs.cutoffs.items()))
     if not is_begun and tx.one("family_to_keep", serial=root.serial, cutoffs=cutoffs).value:
@@ -169,7 +173,10 @@ def _family(tx: Transaction, needs: NeededTasks, root: EndedTask, is_begun: bool
 
 
 def _descendants(tx: Transaction, parent: EndedTask, limit: int) -> list[EndedTask]:
-    """Return up to `limit` descendants of a task. Each comes with all of its own descendants."""
+    """Return up to `limit` descendants of a task, children before their parents.
+
+    A task is included only if all of its own descendants are, so the result can be removed safely.
+    """
     found: list[EndedTask] = []
     children: list[EndedTask] = tx.all(
         "children_to_remove", serial=parent.serial, generation=parent.generation + 1, limit=limit
@@ -189,8 +196,8 @@ def _save_receipts(
 
     If a task's last result does not record its final state, add another leaf for that state.
 
-    If a result's output was removed earlier, its receipt is already in the tree and is skipped. Return the
-    ids of the tasks that have such results.
+    Some receipts were added earlier, when retention removed only the task's output, and are skipped. Return
+    the ids of those tasks, so that the caller can update their removal date.
     """
     by_task: dict[int, list[KeptResult]] = {}
     for result in results:

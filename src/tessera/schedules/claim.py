@@ -1,7 +1,7 @@
-"""The operations that claim: run a queue's due schedules, then lease the queue's tasks.
+"""The `claim`, `claim_batch` and `submit_and_claim` operations, which lease tasks to workers.
 
-Every claim checks the schedules, so schedules work even without a running service. `queue/claim.py` does the
-leasing.
+Each claim first enqueues the tasks of the queue's due schedules, so schedules work even without a running
+service. `queue/claim.py` does the leasing.
 """
 
 from __future__ import annotations
@@ -52,9 +52,11 @@ def submit_and_claim(
 ) -> SubmittedAndClaimed:
     """Submit several results and lease up to `limit` tasks, in one request and one commit.
 
-    The submits stand whatever happens to the claim, which never waits and never fails. If the claim cannot be
-    served now, `leases` is empty and `retry_after_seconds` is 0: `claim_batch` then leases the tasks or
-    reports the error. Repeating the request returns the original receipts and the leases that are still live.
+    The results are saved even if no task can be claimed. The claim never waits and never returns an error. If
+    it is skipped or fails, `leases` is empty and `retry_after_seconds` is 0. In that case, call `claim_batch`
+    to get the tasks or the error.
+
+    Repeating the request returns the original receipts and the leases that are still live.
     """
     return submit_and_lease(tx, runtime, [(caller, request)], _HOOKS)[0]
 
@@ -62,12 +64,15 @@ def submit_and_claim(
 def submits_and_claims(
     tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, SubmitAndClaim]]
 ) -> list[SubmittedAndClaimed]:
-    """Process the submits and claims of several callers in one transaction."""
+    """Process the `submit_and_claim` requests of several callers in one transaction."""
     return submit_and_lease(tx, runtime, requests, _HOOKS)
 
 
 def _require_current(tx: Transaction, runtime: Runtime, queue: int) -> None:
-    """Raise `Overdue` if one of the queue's schedules is due."""
+    """Interrupt the claim if one of the queue's schedules is due, by raising `Overdue`.
+
+    The engine then enqueues the scheduled tasks and reruns the claim.
+    """
     clock: SlotClock = tx.one("slot_clock", queue=queue)
     if (clock.next_at is not None or clock.settled_at is not None) and is_due(clock, wall_clock(runtime)):
         raise Overdue(partial(_run_due_schedules, queue))

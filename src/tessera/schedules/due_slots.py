@@ -98,10 +98,7 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
 
 
 def validated_spec(task: str) -> TaskSpec:
-    """Build a task spec from a schedule's new template.
-
-    Check the brief and uniqueness options as `enqueue` would.
-    """
+    """Build a task spec from a schedule's task template, and validate it as `enqueue` would."""
     spec = spec_of(task)
     briefs.accepted(spec.brief, "task.brief")
     unique_tasks.validate_uniqueness(spec)
@@ -132,7 +129,10 @@ class Plan(Struct, frozen=True):
     refusal: TesseraError | None = None  # why no task could be created; set only for a page of one schedule
 
     def write(self, tx: Transaction, caller: Caller) -> None:
-        """Save the schedules, cancel the replaced tasks and add the new ones."""
+        """Save the schedules and enqueue their new tasks.
+
+        If a schedule's `overlap` is `cancel`, first cancel its previous, unfinished task.
+        """
         if self.outcomes:
             tx.save_all("save_schedule", [outcome.row for outcome in self.outcomes])
         if self.cancelled is not None:
@@ -152,10 +152,11 @@ class Plan(Struct, frozen=True):
 
 
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
-    """Plan the tasks of several schedules at once, with the same result as planning them one by one.
+    """Work out which tasks to create and cancel for the due schedules in `page`.
 
-    This fails if a task is rejected, or if one schedule cancels a task that another schedule still uses. The
-    function then retries with the first half of `page`, as often as needed. The other schedules stay due.
+    The result is the same as handling the schedules one by one. They cannot be handled together if a task is
+    rejected, or if one schedule cancels a task that another still uses. `page` is then halved until they can.
+    Schedules that are left out stay due, and are handled by a later call.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
     while True:

@@ -55,8 +55,9 @@ class Schedule(Answer, frozen=True):
 
 
 class Schedules(Answer, frozen=True):
-    """A page of schedules, sorted by name. `next` is the cursor of the next page, or null on the last
-    page.
+    """A page of schedules, sorted by name.
+
+    `next` is the cursor of the next page, or null on the last page.
     """
 
     schedules: list[Schedule]

@@ -6,7 +6,10 @@ from tessera.core.rows import Row
 
 
 class ScheduleRow(Row, frozen=True):
-    """A stored schedule. The time fields use the wall clock, not the store's monotonic clock."""
+    """A stored schedule.
+
+    Its times are wall-clock times, which can jump back, unlike the timestamps of tasks and events.
+    """
 
     name: str
     revision: int

@@ -31,8 +31,8 @@ from tessera.storage.port import Transaction
 def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineSchedule) -> Schedule:
     """Create a schedule that enqueues a task repeatedly, or update an existing schedule.
 
-    Runs that are already due normally still take place. They are skipped if the schedule was paused or its
-    timing changes. Existing tasks are not affected.
+    An update does not cancel runs that are already due, unless the schedule was paused or its timing changes.
+    Existing tasks are not affected.
     """
     grants.require_admin(caller)
     before: ScheduleRow | None = tx.one("schedule_named", name=request.name)

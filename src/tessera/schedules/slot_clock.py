@@ -13,7 +13,8 @@ LATE_US = SLOT_LATE_SECONDS * SECOND_US
 def wall_clock(runtime: Runtime) -> int:
     """Return the wall-clock time in microseconds, rounded down to a whole second.
 
-    The rounding lets an operation send an identical query if it is rerun within the same second.
+    The time is used as a query parameter. With rounding, an operation that is rerun within the same second
+    sends the same query, so a backend can reuse the result that it has already fetched.
     """
     return runtime.now_us() // SECOND_US * SECOND_US
 

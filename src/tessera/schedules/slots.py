@@ -104,10 +104,10 @@ def _slots(times: Times, after: int) -> Iterator[int]:
 
 
 def _start_of_last(times: Times, until: int, most: int) -> int:
-    """Return a time from which a forward search finds the last `most` scheduled times up to `until`.
+    """Return a time that lies shortly before the last `most` scheduled times up to `until`.
 
-    For a cron expression, a backward search finds this time. CronSim handles daylight saving changes
-    differently when it searches backward, so the result is moved earlier to be safe.
+    For a cron expression, this searches backward from `until`. CronSim handles daylight saving changes
+    differently in that direction, so the result is moved one day earlier to be safe.
     """
     if times.every_seconds is not None:
         return until - (most + 1) * times.every_seconds * SECOND_US

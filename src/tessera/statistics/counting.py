@@ -1,6 +1,7 @@
-"""Turn events, model jobs and imported changes into totals per minute.
+"""Compute per-minute statistics from task events, LLM call records and imported history.
 
-The rollup stores these totals. A report computes them for whatever the rollup has not reached yet.
+`rollup.py` uses this module to update the stored statistics. A report uses it for recent activity that is not
+in the stored statistics yet.
 """
 
 from __future__ import annotations
@@ -50,15 +51,23 @@ EVENT_MASK: Final = sum(
 
 
 class Counting:
-    """Totals per minute, queue, worker and model.
+    """Accumulates statistics per minute, queue, worker and model.
 
-    A task's *mark* is the time at which it was claimed or became ready again. A duration ends at a later
-    event, which may be on another page, so marks are stored between pages. `marks` has the latest mark of
-    each task whose mark changed, or None if it has none now. `stored` names those that had a stored mark.
+    Waiting and run times span two events, which may be processed in different batches. So the start time is
+    saved between batches.
+
+    Attributes:
+        tallies: The totals so far.
+        marks: By task id, when the task's current wait or run began, or None if the task is doing neither.
+        stored: The ids of the tasks whose start time was saved by an earlier batch.
     """
 
     def __init__(self, minutes_from: int = 0) -> None:
-        """Count by the hour before the time `minutes_from`, in seconds, which is faster."""
+        """Create an empty accumulator.
+
+        `minutes_from` is a Unix time in seconds. Events before that time are grouped by hour instead of by
+        minute, which is faster.
+        """
         self._minutes_from_us = minutes_from * SECOND_US
         self.tallies: defaultdict[Source, Tally] = defaultdict(Tally)
         self.marks: dict[str, int | None] = {}
@@ -107,7 +116,10 @@ class Counting:
             self.tallies[start, queue, worker or "", ""].add(tally)
 
     def add_job(self, job: UncountedJob) -> int:
-        """Count a model job in place of what was counted for it before, and return its number of tokens."""
+        """Add an LLM call's cost and tokens to the totals, and return its number of tokens.
+
+        If an earlier report on the same call was already counted, its values are subtracted first.
+        """
         minute, worker = job.created_at // _MINUTE_US * 60, job.worker or UNKNOWN
         if job.counted_queue is not None:
             old = self.tallies[minute, job.counted_queue, worker, job.model]
@@ -125,7 +137,7 @@ class Counting:
         return tokens
 
     def add_change(self, change: UncountedChange) -> None:
-        """Count a change that no event describes."""
+        """Add a direct adjustment to the totals, such as the history of an imported task."""
         worker = change.worker or (UNKNOWN if change.jobs else "")
         self.tallies[change.at // _MINUTE_US * 60, change.queue, worker, change.model].add(
             Tally(

@@ -17,8 +17,8 @@ class AskStatistics(Model, frozen=True):
     """A request for statistics over a period, in buckets of equal length.
 
     The period defaults to the last hour, and is widened to whole buckets, which start at multiples of
-    `bucket_seconds` in UTC. `by` gives one series per queue, worker or model: the first `limit` in `order`.
-    `totals_only` omits the values of each bucket, which is faster.
+    `bucket_seconds` in UTC. `by` gives one series per queue, worker or model. The series are sorted by
+    `order`, and at most `limit` are returned. `totals_only` omits the values of each bucket, which is faster.
     """
 
     since: Instant | None = None
@@ -34,7 +34,11 @@ class AskStatistics(Model, frozen=True):
 
 
 class StatisticsUpdated(Answer, frozen=True):
-    """The number of events, jobs and other changes that were counted, and whether `more` are waiting."""
+    """The result of updating the stored statistics.
+
+    `counted` is the number of events, LLM calls and adjustments that were added. If `more` is true, call
+    again to add the rest.
+    """
 
     counted: int
     more: bool
@@ -43,9 +47,10 @@ class StatisticsUpdated(Answer, frozen=True):
 class Totals(Answer, frozen=True):
     """The totals of a series over the whole period. Durations are in seconds, and null without samples.
 
-    `done` counts tasks that succeeded. `failed` counts failed attempts, of which `expired` lost their lease.
-    `dead` counts tasks that were dead-lettered. `failure_rate` is `failed` divided by `done` plus `failed`.
-    `last_seen_at` is the latest claim, end of an attempt or model job in the period.
+    `done` counts tasks that succeeded. `failed` counts failed attempts, and `expired` counts the failed
+    attempts whose lease expired. `dead` counts tasks that were dead-lettered. `failure_rate` is `failed /
+    (done + failed)`. `last_seen_at` is the last time in the period that a task was claimed, an attempt ended
+    or an LLM call began.
     """
 
     done: int
@@ -68,7 +73,7 @@ class Series(Answer, frozen=True):
     """The statistics of one queue, worker or model. Each list has one value per bucket.
 
     `backlog` is the number of unfinished tasks at the end of the bucket. It is null for workers and models,
-    and where it is unknown. Models have only jobs, costs and tokens.
+    and where it is unknown. Models have only LLM call counts, costs and tokens.
     """
 
     name: str
@@ -88,9 +93,11 @@ class Series(Answer, frozen=True):
 class Statistics(Answer, frozen=True):
     """Statistics over a period. `starts` has the start time of each bucket.
 
-    `total` covers everything that the request selects. Without `by`, it is also the only entry of `series`.
-    `others` adds up the `omitted` series beyond the limit, and is null if there are none. `complete` is false
-    while history is still being read, and `progress` is the fraction that has been read.
+    `total` covers everything that the request selects. `series` has one entry per queue, worker or model, or
+    only the total if the request did not set `by`. `omitted` is the number of series cut off by the request's
+    `limit`. `others` is their sum, or null if there are none.
+
+    `complete` is false while history is still being read, and `progress` is the fraction that has been read.
     """
 
     since: str

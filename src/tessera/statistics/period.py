@@ -31,7 +31,7 @@ class Period(NamedTuple):
 
     @property
     def span(self) -> int:
-        """The longest stored bucket from which this period's buckets can be built."""
+        """The coarsest stored resolution (a day, an hour or a minute) that divides `step`, in seconds."""
         return next(span for span in _SPANS if self.step % span == 0)
 
 
@@ -57,7 +57,10 @@ def period_of(request: AskStatistics, now_us: int) -> Period:
 
 
 def cover(since: int, until: int, level: int = 0) -> list[Period]:
-    """Divide a range into as few stored buckets as possible: whole days, then hours, then minutes."""
+    """Split a time range into runs of whole days, hours and minutes, using the largest units possible.
+
+    Statistics are stored at these three resolutions, so this minimizes the rows to read.
+    """
     if since >= until:
         return []
     span = _SPANS[level]

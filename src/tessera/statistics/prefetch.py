@@ -1,4 +1,8 @@
-"""Tells the Cloudflare D1 backend which reads of the rollup need no check at commit."""
+"""Settings for updating the stored statistics on Cloudflare D1.
+
+D1 has no interactive transactions, so the backend retries a transaction if anything that it read has changed
+by commit time. The queries listed here are exempt from that check.
+"""
 
 from __future__ import annotations
 

@@ -42,15 +42,15 @@ def statistics(tx: Transaction, runtime: Runtime, caller: Caller, request: AskSt
 
 
 def table(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStatistics) -> Statistics:
-    """Report the statistics that a table shows, which is faster than `statistics`.
+    """Report statistics for display in a table, skipping most percentiles to save time.
 
-    The only durations are the run times in the `totals` of each of the `series`. All others are null.
+    Run-time percentiles are computed only for the `totals` of each series. All other percentiles are null.
     """
     return _report(tx, caller, request, Durations.RUNS)
 
 
 def counters(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStatistics) -> Statistics:
-    """Report statistics without any durations, which is faster still."""
+    """Report only counts and costs. Skipping the waiting and run times makes this the fastest report."""
     return _report(tx, caller, request, Durations.NONE)
 
 
@@ -81,7 +81,7 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
         if len(shown) * len(period.starts) > STATISTICS_VALUES_MAX:
             raise InvalidRequest(
                 f"the series have more than {STATISTICS_VALUES_MAX:,} buckets together: "
-                "lower limit, raise bucket_seconds or set totals_only"
+                "reduce `limit`, increase `bucket_seconds` or set `totals_only`"
             )
         overall, buckets = (
             selection.buckets(period, of_total)[""],
@@ -131,7 +131,11 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
 
 
 def _ranks(totals: dict[Group, Tally], request: AskStatistics) -> dict[Group, tuple[float, ...]]:
-    """Return the rank of each group. Those that cannot be among the slowest get the lowest rank."""
+    """Return a sort key for each queue, worker or model, according to `request.order`.
+
+    Higher keys come first. For `slowest`, percentiles are expensive, so a group that cannot reach the top
+    `request.limit` gets an empty key.
+    """
     rank = _RANKS[request.order]
     if request.order != "slowest":
         return {group: rank(tally) for group, tally in totals.items()}
@@ -206,5 +210,5 @@ def _totals(tally: Tally) -> Totals:
 
 
 def _usd(tally: Tally) -> float:
-    """Return a cost without the rounding errors that corrections leave behind."""
+    """Return the cost in dollars, rounded to hide floating-point errors and never negative."""
     return max(0.0, round(tally.cost_usd, 9))

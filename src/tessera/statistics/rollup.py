@@ -1,6 +1,7 @@
-"""Add new events and model jobs to the stored buckets, one page per transaction.
+"""Keep the stored statistics (totals per minute, hour and day) up to date.
 
-The buckets and the cursor change in the same transaction, so everything is counted exactly once.
+Each transaction adds one batch of new events and LLM call records. It also saves its position in the event
+log, so everything is counted exactly once.
 
 Why: docs/decisions/web-ui.md#statistics-follow-the-event-log
 """
@@ -37,15 +38,19 @@ _PRUNED_MAX = 2 * (STATISTICS_EVENTS_PAGE + 6 * STATISTICS_JOBS_PAGE)  # as many
 def update_statistics(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing
 ) -> StatisticsUpdated:
-    """Add one page of new events and model jobs to the statistics. A service does this by itself."""
+    """Add one batch of new events and LLM call records to the stored statistics.
+
+    A running Tessera service does this automatically.
+    """
     grants.require_admin(caller)
     return count_page(tx, runtime)
 
 
 def is_behind(tx: Transaction, until: int, serials: str | None = None) -> bool:
-    """Return True if an event up to time `until` is not counted yet, or a model job of one of the tasks.
+    """Return True if the stored statistics still lack data that retention is about to remove.
 
-    `serials` is a JSON array. Retention checks this before it removes events or tasks.
+    This checks the events up to time `until`, and the LLM calls of the tasks in `serials` (a JSON array of
+    task row numbers).
     """
     cursor: RollupCursor = tx.one("rollup_position")
     if cursor.next_at is not None and cursor.next_at <= until:
@@ -54,7 +59,10 @@ def is_behind(tx: Transaction, until: int, serials: str | None = None) -> bool:
 
 
 def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
-    """Count one page of events, of model jobs and of other changes. Write nothing if there are none."""
+    """Add one batch of new events, LLM calls and adjustments to the stored statistics.
+
+    Write nothing if there are none.
+    """
     cursor: RollupCursor = tx.one("rollup_cursor")
     counting, page = Counting(kept_from(60, tx.now)), EventPage(0, None)
     if cursor.next_at is not None:
@@ -110,7 +118,10 @@ def kept_from(span: int, now: int) -> int:
 
 
 def _locked_jobs(tx: Transaction) -> list[UncountedJob]:
-    """Return a page of uncounted jobs, without those that another transaction is changing."""
+    """Lock and return a batch of LLM call records whose changes are not in the statistics yet.
+
+    Records that another transaction is changing are skipped.
+    """
     jobs: list[UncountedJob] = tx.all("uncounted_jobs", limit=STATISTICS_JOBS_PAGE)
     locked = tx.all("job_versions", jobs=json_text([job.job for job in jobs]))
     versions = {row.job: row.uncounted for row in locked}
@@ -118,7 +129,10 @@ def _locked_jobs(tx: Transaction) -> list[UncountedJob]:
 
 
 def _by_bucket(tallies: Mapping[Source, Tally], now: int) -> dict[Key, Tally]:
-    """Add each minute's totals to every kept bucket that contains them."""
+    """Sum per-minute totals into the minute, hour and day buckets in which they are stored.
+
+    A bucket is skipped if it is so old that its resolution is no longer kept.
+    """
     buckets: defaultdict[tuple[int, int, int, int, str, str], Tally] = defaultdict(Tally)
     spans = [(span, kept_from(span, now)) for span in STATISTICS_KEPT_SECONDS]
     for (minute, queue, worker, model), tally in tallies.items():
@@ -131,7 +145,11 @@ def _by_bucket(tallies: Mapping[Source, Tally], now: int) -> dict[Key, Tally]:
 
 
 def _merged(tx: Transaction, added: Mapping[Key, Tally]) -> list[BucketTotals]:
-    """Return the buckets with their stored totals added. Workers beyond a bucket's limit share one name."""
+    """Add the totals in `added` to the stored statistics, and return the rows to save.
+
+    A queue tracks at most `STATISTICS_WORKERS_MAX` workers per time bucket. Further workers are combined
+    under the name `OTHER_WORKERS`.
+    """
     totals: defaultdict[Key, Tally] = defaultdict(Tally)
     stored = _stored(tx, list(added))
     overflow: set[Key] = set()

@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class BucketTotals(Row, frozen=True):
-    """The totals of one bucket, or of several that a query has added up."""
+    """The statistics of one time bucket, or of several that a query has added up."""
 
     span: int
     detail: int
@@ -30,7 +30,11 @@ class BucketTotals(Row, frozen=True):
 
 
 class RollupCursor(Row, frozen=True):
-    """The last counted event, and what is waiting to be counted. `next_at` is the next event's time."""
+    """How far the stored statistics have got through the event log.
+
+    `seq` is the last event included, and `next_at` is the time of the next one. `has_jobs` and `has_changes`
+    are nonzero if LLM calls or adjustments are waiting to be included.
+    """
 
     revision: int
     seq: int
@@ -48,7 +52,11 @@ class EventPage(Row, frozen=True):
 
 
 class CountedEvent(Row, frozen=True):
-    """An event that affects statistics, with its task's stored mark. Only a claim has `created_at`."""
+    """An event that affects the statistics.
+
+    `marked` is the saved time at which the task's current wait or run began. `created_at` is the task's
+    creation time, and is set only for `claimed` events.
+    """
 
     at: int
     type: int
@@ -61,7 +69,10 @@ class CountedEvent(Row, frozen=True):
 
 
 class UncountedJob(Row, frozen=True):
-    """A model job that changed since it was last counted, and what was counted then."""
+    """An LLM call record that is new or has changed since the statistics were last updated.
+
+    The `counted_*` fields hold the values that the statistics currently include, if any.
+    """
 
     job: int
     uncounted: int
@@ -77,14 +88,14 @@ class UncountedJob(Row, frozen=True):
 
 
 class JobVersion(Row, frozen=True):
-    """A model job and its number of uncounted changes."""
+    """An LLM call record's id, and how often it has changed since the statistics last included it."""
 
     job: int
     uncounted: int
 
 
 class UncountedChange(Row, frozen=True):
-    """A change to the statistics that no event describes."""
+    """A pending adjustment to the statistics, such as for a task that was imported or changed queue."""
 
     at: int
     queue: int

@@ -1,4 +1,4 @@
-"""Read the totals that a request selects: the stored buckets, plus whatever is not counted yet."""
+"""Read the statistics for a request: the stored totals, plus activity that is newer than those."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _Uncounted = tuple[int, dict[str | None, Group], Tally]  # a minute, its group b
 
 
 class Durations(Flag):
-    """The histograms to read. Merging them is most of a report's work."""
+    """Which duration histograms a statistics report loads: waiting times, run times, or both.
+
+    Merging histograms is most of a report's work, so a report loads only those that it needs.
+    """
 
     NONE = 0
     WAITS = auto()
@@ -34,8 +37,9 @@ class Durations(Flag):
 class Selection:
     """The statistics of some queues, filtered by a request's worker and model.
 
-    `complete` is False if too much is uncounted to add it here. `progress` is then an estimate of the
-    fraction of the history that has been counted.
+    Recent activity that is not in the stored statistics yet is added on the fly. If there is too much of it,
+    it is left out and `complete` is False. `progress` then estimates the fraction of the history that the
+    stored statistics cover.
     """
 
     def __init__(self, tx: Transaction, request: AskStatistics, queues: str | None) -> None:
@@ -64,7 +68,7 @@ class Selection:
     def totals(
         self, since: int, until: int, by: str | None, durations: Durations
     ) -> defaultdict[Group, Tally]:
-        """Return the totals of each group over a range of whole minutes."""
+        """Return the totals of each queue, worker or model (per `by`) over a range of whole minutes."""
         totals: defaultdict[Group, Tally] = defaultdict(Tally)
         for part in cover(since, until):
             for row in self._stored(part, part.until - part.since, by, None, durations):
@@ -77,7 +81,7 @@ class Selection:
     def buckets(
         self, period: Period, durations: Durations, by: str | None = None, groups: Collection[Group] = ("",)
     ) -> dict[Group, list[Tally]]:
-        """Return the totals of each of `groups` in each bucket of a period."""
+        """Return a time series for each queue, worker or model in `groups`: one `Tally` per time bucket."""
         found = {group: [Tally() for _ in period.starts] for group in groups}
         for row in (
             self._stored(period, period.step, by, json_text(list(groups)), durations) if groups else []
@@ -100,7 +104,10 @@ class Selection:
     def _stored(
         self, period: Period, step: int, by: str | None, groups: str | None, durations: Durations
     ) -> list[BucketTotals]:
-        """Add up stored buckets by group and by `step` seconds. A row's `start` is the index of its step."""
+        """Sum the stored statistics over intervals of `step` seconds, grouped by the column `by`.
+
+        In the returned rows, `start` is the zero-based index of the interval, not a time.
+        """
         filters = self._filters if by is None or groups is None else self._filters | {by: groups}
         return self._tx.all(
             "statistics_totals",
@@ -119,9 +126,12 @@ class Selection:
 
 
 def _add_uncounted(tx: Transaction, counting: Counting) -> bool:
-    """Count what the rollup has not reached. Return False, and count nothing, if there is too much of it.
+    """Add the activity that is not in the stored statistics yet to `counting`. Return True on success.
 
-    No query has the cursor as a parameter, so that D1 can repeat them all in one round trip.
+    If there is too much of that activity, add nothing and return False.
+
+    Each query finds its starting point in SQL instead of taking it as a parameter. The queries are then the
+    same on every call, so the Cloudflare D1 backend can prefetch them all in one round trip.
     """
     events_max = STATISTICS_EVENTS_PAGE * STATISTICS_UNCOUNTED_PAGES_MAX
     jobs_max = STATISTICS_JOBS_PAGE * STATISTICS_UNCOUNTED_PAGES_MAX
@@ -140,7 +150,10 @@ def _add_uncounted(tx: Transaction, counting: Counting) -> bool:
 
 
 def _progress(cursor: RollupCursor, now: int) -> float:
-    """Estimate progress by time, because sequence numbers jump after a restore."""
+    """Estimate the fraction of the event log that the stored statistics cover.
+
+    The estimate uses event times, because sequence numbers jump after a restore.
+    """
     if cursor.first_at is None:
         return 0.0
     fraction = ((cursor.next_at or now) - cursor.first_at) / max(1, now - cursor.first_at)

@@ -1,4 +1,4 @@
-"""Totals that can be added up, and the keys of the buckets that hold them."""
+"""Statistics totals that can be added up, and the keys of the time buckets that hold them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Source = tuple[int, int, str, str]  # the start of a minute in seconds, a queue,
 
 
 class Key(NamedTuple):
-    """The primary key of a bucket."""
+    """The primary key of a `statistics` row: a time bucket, a queue, and any worker and model."""
 
     span: int
     detail: int
@@ -29,7 +29,10 @@ class Key(NamedTuple):
 
 
 class Tally(Struct, gc=False):
-    """The mutable totals of a bucket. The `statistics` table explains the fields."""
+    """Mutable counters and histograms for one time bucket.
+
+    The `statistics` table explains the fields.
+    """
 
     done: int = 0
     failed: int = 0
@@ -66,7 +69,10 @@ class Tally(Struct, gc=False):
         self.waits, self.runs = histograms.compact(self.waits), histograms.compact(self.runs)
 
     def without(self, part: Tally) -> Tally:
-        """Return the values that a series has per bucket, without those of `part`."""
+        """Return these totals minus `part`.
+
+        Only the fields that a report shows per time bucket are computed. The others are zero.
+        """
         return Tally(
             done=max(0, self.done - part.done),
             failed=max(0, self.failed - part.failed),
@@ -80,6 +86,10 @@ class Tally(Struct, gc=False):
 
 
 def details_of(worker: str, model: str) -> tuple[int, ...]:
-    """Return the breakdowns that a change belongs to. An empty worker or model means that it has none."""
+    """Return the `detail` flags of every statistics row that an update must be added to.
+
+    The queue's overall row (0) always applies. Rows by worker and by model apply if those names are not
+    empty.
+    """
     by_worker = (0, BY_WORKER) if worker else (0,)
     return (*by_worker, *(detail | BY_MODEL for detail in by_worker)) if model else by_worker

@@ -58,7 +58,7 @@ class BulkRequeue:
         self.passed_over |= response.passed_over
 
     def result(self) -> Requeued:
-        """Return all recorded responses, merged into one response."""
+        """Return the combined result of all the `requeue_tasks` responses passed to `record`."""
         warnings = {task_id: text for task_id, text in self._warnings.items() if task_id not in self.requeued}
         passed_over = {
             task_id: reason for task_id, reason in self.passed_over.items() if task_id not in self.requeued

@@ -53,10 +53,10 @@ def cause_of(error: str | None) -> str:
 
 
 def truncate_error(error: str, *, keep_end: bool = False) -> str:
-    """Shorten an error to fit in a task, without changing its cause id (see `cause_of`).
+    """Shorten an error to fit in a task, so that it is still grouped with the same failures.
 
-    Keeps the beginning of the text, or the end if `keep_end` is true. Cutting the text can change the cause
-    id. In that case, the result starts with a header that gives the original summary and cause id.
+    Keeps the beginning of the text, or the end if `keep_end` is true. If the kept part alone would get a
+    different cause id (see `cause_of`), a header with the original summary and cause id is added.
     """
     data = error.encode(errors="replace")
     if len(data) <= ERROR_BYTES_MAX:

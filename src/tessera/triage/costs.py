@@ -1,4 +1,4 @@
-"""Add up the costs of model jobs by queue, worker, model and day."""
+"""Add up the costs of model jobs (LLM calls) by queue, worker, model and day."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ TOKENS: Final = (
 
 
 def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) -> Costs:
-    """Add up the costs of model jobs in the queues that the caller can read.
+    """Add up the costs of model jobs (LLM calls) in the queues that the caller can read.
 
     Covers at most the newest 50,000 jobs, plus the jobs of tasks that retention has removed. For removed
     tasks, only daily totals (UTC) are stored. A daily total counts in full if any part of its day is within
@@ -64,7 +64,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
 
 
 def tokens_in(usage: str) -> int:
-    """Return the number of tokens in a model job's usage JSON.
+    """Return the number of tokens in an LLM call's usage JSON.
 
     Uses the `total_tokens` field if it is present. Otherwise adds up the fields listed in `TOKENS`.
     """

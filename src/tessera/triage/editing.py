@@ -45,7 +45,7 @@ class Edit(Struct, frozen=True):
 
 
 def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditTasks) -> Edited:
-    """Change the brief, title, priority, queue, delay or deadline of ready and waiting tasks.
+    """Change the input (`brief`), title, priority, queue, delay or deadline of ready and waiting tasks.
 
     Omitted fields stay unchanged. To revert an earlier edit instead, pass its change id as `undo`. A task is
     skipped if it is leased or has ended. An undo also skips tasks that were edited again later. `passed_over`
@@ -94,7 +94,10 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 
 
 def _move_statistics(tx: Transaction, moved: list[Edit]) -> None:
-    """Move the backlog and the model jobs of tasks to their new queues. The `edited` event names only one."""
+    """Move the backlog and LLM costs of tasks to the statistics of the tasks' new queues.
+
+    The event log is not enough for this, because an `edited` event does not name the old queue.
+    """
     if not moved:
         return
     net = Counter(edit.after.queue for edit in moved)
@@ -116,7 +119,7 @@ def _edit(
 ) -> Edit:
     """Plan the edit of one task.
 
-    If its title was generated from the old brief, generate one from the new brief.
+    If the task's title was derived from its old input, derive a new title from the new input.
     """
     after = transitions.edited(
         row,
@@ -211,7 +214,9 @@ def _where_allowed(
                 source, target = tasks.queue_of(tx, edit.before), tasks.queue_of(tx, edit.after)
                 grants.require_task_access(caller, target.name, edit.before.kind)
                 if source.workspace_id is not None or target.workspace_id is not None:
-                    raise Forbidden("tasks cannot move into or out of a workspace's queue")
+                    raise Forbidden(
+                        "tasks cannot move into or out of a queue that belongs to a workspace (a tenant)"
+                    )
             allowed.append(edit)
         except TesseraError as error:
             passed_over[edit.before.task_id] = error.detail

@@ -81,7 +81,10 @@ class TaskScan:
         )
 
     def count(self) -> int:
-        """Count the matching tasks. Valid only if `by_index` is true."""
+        """Count the matching tasks with a database index, without scanning.
+
+        First check `self.by_index`, because this ignores conditions that need a scan, such as text search.
+        """
         return int(self._tx.one("count_tasks_of", **self._lanes()).value)
 
     def after(self, last: int | None) -> Iterator[TaskRow]:
@@ -206,5 +209,5 @@ def workers(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, str]:
 
 
 def _dismissed(row: TaskRow) -> bool:
-    """Return True if the task is dead and was dismissed."""
+    """Return True if the task is dead and a user has marked it as needing no attention."""
     return row.state == DEAD and row.cancel_reason is not None

@@ -21,13 +21,20 @@ _PARSED_CHARS_MAX: Final = 20_000  # a match beyond these is shown in its JSON t
 
 
 class AskDetails(Struct, frozen=True):
-    """Tasks that a search by the same caller has returned, and the words to find in each task."""
+    """A request for extra details about the tasks in a page of search results.
+
+    `words_by_task` maps each task id to the search words to find in that task. Access is not checked again,
+    so pass only tasks that the caller's own search returned.
+    """
 
     words_by_task: dict[str, list[str]]
 
 
 class Details(Struct, frozen=True):
-    """A task's own cost, and an excerpt of its `source`, such as the output, that contains a word."""
+    """Extra details for one task in a list: its own cost, and an excerpt that matches the search.
+
+    `source` names where the excerpt comes from, such as `output` or `note`.
+    """
 
     cost_usd: float | None = None
     in_workflow: bool = False
@@ -54,7 +61,10 @@ def list_details(
 
 
 def word_pattern(words: Sequence[str]) -> re.Pattern[str]:
-    """Return a pattern whose only group matches any of the words, ignoring case. No words match nothing."""
+    """Return a regular expression that captures any of `words`, ignoring case.
+
+    If `words` is empty, the expression never matches.
+    """
     choices = "|".join(map(re.escape, sorted(words, key=len, reverse=True)))
     return re.compile(f"({choices or '(?!)'})", re.IGNORECASE)
 

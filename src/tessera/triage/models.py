@@ -73,7 +73,11 @@ class FindTasks(TaskFilter, frozen=True):
 
 
 class CountTasks(TaskFilter, frozen=True):
-    """A request to count matching tasks. Pass the previous response's `next` as `beyond`."""
+    """A request to count matching tasks.
+
+    One call scans a limited number of tasks. To continue counting, set `beyond` to the `next` cursor of the
+    previous response.
+    """
 
     beyond: AfterId | None = None
 
@@ -129,7 +133,7 @@ class TaskCount(Answer, frozen=True):
 class AskFailures(Model, frozen=True):
     """A request to group dead tasks by their error, in one queue or in all queues.
 
-    Pass the previous response's `next` as `beyond`.
+    For the next page, set `beyond` to the `next` cursor of the previous response.
     """
 
     queue: Name | None = None
@@ -264,10 +268,14 @@ class Dismissed(Answer, frozen=True):
 class Undone(Answer, frozen=True):
     """The result of undoing a bulk change.
 
-    After undoing a requeue, `cancelled` lists the new tasks, which are now cancelled. After undoing a cancel,
-    `requeued` maps each cancelled task's id to the id of its replacement. After undoing a dismissal,
-    `recalled` lists the tasks. After undoing an edit, `restored` lists them. `passed_over` gives the reason
-    for each skipped task.
+    Which field is filled depends on the change that was undone:
+
+    - A requeue: `cancelled` lists the new tasks, which are now cancelled.
+    - A cancel: `requeued` maps each cancelled task's id to the id of its replacement.
+    - A dismissal: `recalled` lists the dead tasks that count as needing attention again.
+    - An edit: `restored` lists the tasks that have their earlier values again.
+
+    `passed_over` gives the reason for each skipped task.
     """
 
     cancelled: list[str]
@@ -281,7 +289,7 @@ class Undone(Answer, frozen=True):
 class AskChange(Model, frozen=True):
     """A request for the tasks that a bulk change affected.
 
-    Pass the previous response's `next` as `beyond`.
+    The results are paginated. For the next page, set `beyond` to the `next` cursor of the previous response.
     """
 
     change_id: ChangeId
@@ -304,7 +312,10 @@ class Change(Answer, frozen=True):
 
 
 class AskWorkers(Model, frozen=True):
-    """A request for a page of workers. Pass the previous page's `next` as `beyond`."""
+    """A request for a page of workers.
+
+    For the next page, set `beyond` to the `next` cursor of the previous response.
+    """
 
     beyond: Words | None = None
 
@@ -342,8 +353,8 @@ class WorkerView(Answer, frozen=True):
 class Workers(Answer, frozen=True):
     """A page of workers, sorted by name.
 
-    `next` is the cursor of the next page, or null at the end. `whole` is false if there were too many leases
-    to scan.
+    `next` is the cursor of the next page, or null at the end. If `whole` is false, there were too many leases
+    to read, so some workers or tasks are missing.
     """
 
     workers: list[WorkerView]
@@ -352,7 +363,7 @@ class Workers(Answer, frozen=True):
 
 
 class AskCosts(Model, frozen=True):
-    """A request for the costs of model jobs, optionally limited to one queue or one period.
+    """A request for the costs of model jobs (LLM calls), optionally limited to one queue or one period.
 
     `since` and `until` refer to the time when a job was registered.
     """
@@ -363,7 +374,7 @@ class AskCosts(Model, frozen=True):
 
 
 class Cost(Answer, frozen=True):
-    """The total cost of a group of model jobs. `unpriced` counts the jobs that have not reported a cost."""
+    """The total cost of a group of LLM calls. `unpriced` counts the calls with no reported cost."""
 
     name: str
     cost_usd: float
@@ -372,12 +383,13 @@ class Cost(Answer, frozen=True):
 
 
 class Costs(Answer, frozen=True):
-    """The costs of model jobs, broken down by queue, worker, model and UTC day.
+    """The costs of LLM calls (model jobs), broken down by queue, worker, model and UTC day.
 
     `days` starts with the latest day. The other lists start with the highest cost. `looked` is the number of
-    jobs included. `whole` is false if there were too many jobs, so that only the newest were included.
+    calls included. `whole` is false if there were too many calls, so that only the newest were included.
 
-    `tokens` is the total token usage that the jobs reported. It leaves out old tasks that have been removed.
+    `tokens` is the total number of tokens used. Unlike the costs, it excludes the calls of tasks that
+    retention has removed.
     """
 
     total_usd: float

@@ -59,7 +59,7 @@ def recent_throughput(
 def resolved_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
     """Count the dead tasks that were requeued or dismissed, keyed by queue name.
 
-    Only the newest 5,000 dead tasks of each kind are checked. Older dead tasks are not counted.
+    Only the newest 5,000 dead tasks of each task kind are checked. Older dead tasks are not counted.
     """
     rows: list[HandledDead] = tx.all("resolved_dead", limit=FAILURES_SCANNED_MAX)
     lineages = Lineages(tx, (row.serial for row in rows if row.cancel_reason is None))

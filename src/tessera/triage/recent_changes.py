@@ -13,9 +13,10 @@ _EVENTS_READ_MAX: Final = 20_000
 
 
 class Snapshot(Struct, frozen=True):
-    """The store's position, and the queues that have changed since an earlier snapshot.
+    """The latest event number (`seq`), and the queues that have changed since an earlier snapshot.
 
-    `changed` contains None for events that belong to no queue. It is None if anything may have changed.
+    `changed` is a set of queue names, in which None stands for events outside any queue. If the changes are
+    unknown, there is no set at all, and the caller must assume that everything changed.
     """
 
     seq: int

@@ -1,4 +1,4 @@
-"""Fold the failures that only follow from another task's failure into that failure's group."""
+"""Group failures by root cause: a task that died because another task failed is listed under it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ GROUPS_MAX: Final = 200  # smaller groups are not examined, and count as root ca
 
 
 class Failure(Struct, frozen=True):
-    """A group of dead tasks, with the title of its latest task and whether that is part of a workflow."""
+    """A group of dead tasks with the same error.
+
+    `title` and `in_workflow` describe the latest task in the group.
+    """
 
     group: FailureGroup
     title: str = ""
@@ -34,14 +37,17 @@ class RootCause(Struct, frozen=True):
 
     @property
     def count(self) -> int:
-        """The number of dead tasks, including the consequences."""
+        """The number of tasks that died of this error, plus the tasks that died as a result."""
         return self.root.group.count + sum(failure.group.count for failure in self.consequences)
 
 
 def root_causes(
     tx: Transaction, runtime: Runtime, caller: Caller, groups: list[FailureGroup]
 ) -> list[RootCause]:
-    """Return the root causes among the groups that `failures` returned to the same caller, largest first."""
+    """Arrange groups of dead tasks by root cause, and return the root causes, largest first.
+
+    Access is not checked again, so `groups` must come from the caller's own `failures` request.
+    """
     by_task = {group.last_task_id: group for group in groups[:GROUPS_MAX]}
     rows: list[FailedInput] = tx.all("failed_inputs", task_ids=json_text(list(by_task))) if groups else []
     may_read_titles = rows and caller.workspace_id is None
@@ -65,7 +71,10 @@ def root_causes(
 
 
 def _chain(cause: str, follows: dict[str, str]) -> list[str]:
-    """Return the causes from this one to its root. A cause that is part of a cycle is a root."""
+    """Return the error id `cause`, the id of the error that led to it, and so on to the root cause.
+
+    `follows` maps each error id to the one that led to it. An error that is part of a cycle counts as a root.
+    """
     chain = [cause]
     while (earlier := follows.get(chain[-1])) is not None:
         if earlier in chain:

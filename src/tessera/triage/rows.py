@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class TextOfTask(Row, frozen=True):
-    """A task's brief, output or note. `text` is bytes, because damaged data may not be valid UTF-8."""
+    """A task's input, output or note. `text` is bytes, because damaged data may not be valid UTF-8."""
 
     serial: int
     text: bytes | None
@@ -28,7 +28,7 @@ class DoneInMinute(Row, frozen=True):
 
 
 class DeadTask(Row, frozen=True):
-    """A dead task. `related` is the serial of another task of its lineage, if it has one."""
+    """A dead task. `related` is the row number of a task that it replaced or that replaced it, if any."""
 
     serial: int
     task_id: str
@@ -40,9 +40,10 @@ class DeadTask(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that was dismissed, was requeued, or was itself created by a requeue.
+    """A dead task that may need no more attention, because it was dismissed or is in a requeue chain.
 
-    `cancel_reason` is set if it was dismissed. `name` is the name of the task's queue.
+    The caller must still check whether a task in a chain has a replacement. `cancel_reason` is set if the
+    task was dismissed. `name` is the name of the task's queue.
     """
 
     name: str
@@ -77,7 +78,7 @@ class HasHandover(Row, frozen=True):
 
 
 class JobCost(Row, frozen=True):
-    """A model job's cost, with its queue and, if known, its worker."""
+    """An LLM call's cost, with its queue and, if known, its worker."""
 
     job: int
     model: str
@@ -89,7 +90,7 @@ class JobCost(Row, frozen=True):
 
 
 class DailyCost(Row, frozen=True):
-    """The total cost of one day's model jobs for one queue, worker and model.
+    """The total cost of one day's LLM calls for one queue, worker and model.
 
     When old tasks are removed, their costs are kept as these daily totals. `day` counts days since 1970.
     `worker` is empty if the worker is unknown.
@@ -112,7 +113,7 @@ class QueueMark(Row, frozen=True):
 
 
 class TaskExtras(Row, frozen=True):
-    """What a list of tasks shows in addition to the results of a search."""
+    """Extra columns for a task list in the web UI, such as the task's cost and number of children."""
 
     serial: int
     task_id: str
@@ -125,7 +126,10 @@ class TaskExtras(Row, frozen=True):
 
 
 class FailedInput(Row, frozen=True):
-    """A task, and the error of a dead child or dependency. `links` is zero unless it is in a workflow."""
+    """A task, with the error of one of its dead children or dependencies (`input_error`), if any.
+
+    `links` is nonzero if the task is part of a workflow, that is, related to other tasks.
+    """
 
     serial: int
     task_id: str

@@ -47,8 +47,8 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
     """Search for tasks in the queues that the caller can read, newest first by default.
 
     One call scans at most 10,000 tasks or 32 MiB of text. If the call reaches that limit, the page ends early
-    and `next` continues the scan. Sorting by `changed` or `priority` covers only the newest tasks, up to that
-    limit.
+    and `next` continues the scan. With `sort` set to `changed` or `priority`, the scan cannot be continued,
+    so older tasks beyond that limit are never returned.
     """
     scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest")
     if (sort_key := _SORT_KEYS.get(request.sort)) is not None:
@@ -66,9 +66,9 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
 def find_top_level(
     tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks
 ) -> tuple[FoundTasks, bool]:
-    """List the newest tasks, leaving out each child whose parent is in one of the listed queues.
+    """List the newest tasks, leaving out each child whose parent is in a queue that is being searched.
 
-    The request may filter only by queue. Also return whether a child was left out.
+    The request may filter only by queue. Return the page, and True if a child was left out.
     """
     scan = TaskScan(tx, caller, request)
     parents: set[int] = set()
@@ -93,7 +93,11 @@ def find_top_level(
 def _page(
     tx: Transaction, caller: Caller, scan: TaskScan, rows: list[TaskRow], limit: int, last: TaskRow | None
 ) -> FoundTasks:
-    """Return the first `limit` rows. Unless there are more, the next page starts after `last`."""
+    """Build a page of search results from the first `limit` of `rows`.
+
+    If rows are left over, the next page starts after this page's last task. Otherwise it starts after `last`,
+    the task at which the scan stopped. If `last` is None too, there is no next page.
+    """
     if len(rows) > limit:
         last = rows[limit - 1]
     after = None if last is None else last.task_id
@@ -155,8 +159,8 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
 def titles(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> dict[int, str]:
     """Return the tasks' titles, keyed by each task's serial (row id).
 
-    The result is empty if the caller's API key belongs to a workspace. Such a key may read a brief only under
-    a lease, and a title can reveal part of the brief.
+    The result is empty if the caller's API key is restricted to a workspace (a tenant). Such a key may read a
+    task's input only while it holds the lease, and a title can reveal part of the input.
     """
     if not rows or caller.workspace_id is not None:
         return {}

@@ -13,7 +13,8 @@
 // and 2 if the input cannot be read (see the line that starts with error).
 //
 // A leaf is the SHA-256 of a zero byte and five space-separated fields: task, token, state, time and receipt.
-// The tree follows RFC 9162. The signature is Ed25519 (RFC 8032) over the text before the empty line.
+// The tree follows RFC 9162. A signed root has three lines (the tree's name, size and root hash), an empty
+// line, and an Ed25519 signature (RFC 8032) of the three lines.
 
 import { createHash, createPublicKey, verify } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -41,7 +42,7 @@ function verifiedRoot(note, key) {
       return [Number(size), Buffer.from(digest, "base64")];
     }
   }
-  throw new Failed("the root is not signed with this key");
+  throw new Failed("the root's signature does not match the public key");
 }
 
 /** Return the root computed from a leaf and its proof, or undefined if the proof does not fit the leaf's index. */
@@ -111,7 +112,10 @@ function* main(path, options) {
   const key = options.key ?? proof.public_key;
   const [size, root] = verifiedRoot(options.root === undefined ? proof.signed_root : readText(options.root), key);
   if (size !== proof.size) {
-    throw new Failed(`the root has ${size} leaves, but the proof has ${proof.size}: recreate it with --root`);
+    throw new Failed(
+      `the root has ${size} leaves, but the proof has ${proof.size}: ` +
+        "create a new proof with `tessera retention proof TASK --json --root ROOT`",
+    );
   }
   for (const receipt of proof.receipts) {
     const entry = `${proof.task_id} ${receipt.fencing_token} ${receipt.state} ${receipt.at} ${receipt.sha256 ?? "-"}`;

@@ -13,7 +13,8 @@ Requires only Python. Exits 0 if the proof is valid, 1 if it is not (see the lin
 and 2 if the input cannot be read (see the line that starts with error).
 
 A leaf is the SHA-256 of a zero byte and five space-separated fields: task, token, state, time and receipt.
-The tree follows RFC 9162. The signature is Ed25519 (RFC 8032) over the text before the empty line.
+The tree follows RFC 9162. A signed root has three lines (the tree's name, size and root hash), an empty
+line, and an Ed25519 signature (RFC 8032) of the three lines.
 """
 
 from __future__ import annotations
@@ -96,7 +97,7 @@ def is_signed(public: bytes, message: bytes, signature: bytes) -> bool:
 
 
 def verified_root(note: str, key: str) -> tuple[int, bytes]:
-    """Verify a signed root's signature, and return its size and hash."""
+    """Verify `note`, the signed text of a Merkle root, and return the tree's size and root hash."""
     body, _, signatures = note.replace("\r\n", "\n").partition("\n\n")
     try:
         origin, size, digest = body.split("\n")
@@ -110,7 +111,7 @@ def verified_root(note: str, key: str) -> tuple[int, bytes]:
                 return int(size), base64.b64decode(digest, validate=True)
     except ValueError:
         pass
-    raise Failed("the root is not signed with this key")
+    raise Failed("the root's signature does not match the public key")
 
 
 def root_from_proof(entry: str, leaf: int, size: int, proof: list[str]) -> bytes | None:
@@ -167,7 +168,8 @@ def main(args: argparse.Namespace) -> Iterator[str]:
     size, root = verified_root(note, key)
     if size != proof["size"]:
         raise Failed(
-            f"the root has {size} leaves, but the proof has {proof['size']}: recreate it with --root"
+            f"the root has {size} leaves, but the proof has {proof['size']}: "
+            "create a new proof with `tessera retention proof TASK --json --root ROOT`"
         )
     for entry, receipt in entries:
         try:
