@@ -241,8 +241,8 @@ class LiveSession:
     def _create_worktree(self) -> None:
         """Remove the session's old worktree and create a new one.
 
-        The old worktree is reused if it cannot be removed, for example because its changes cannot be saved on
-        a branch.
+        The old worktree is reused instead if a submodule or nested repository in it has unsaved work, or if
+        removing it fails.
         """
         repository = self._settings.repository
         self._remove_worktree()
