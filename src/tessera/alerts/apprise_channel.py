@@ -98,7 +98,10 @@ def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
 
 
 async def _run_in_daemon_thread(work: Callable[[], bool]) -> bool:
-    """Run `work` in a daemon thread, so that it cannot delay the process's exit."""
+    """Run `work` in a daemon thread, which cannot delay the process's exit.
+
+    Return the result of `work`, or False if it raises an exception.
+    """
     loop = asyncio.get_running_loop()
     outcome: asyncio.Future[bool] = loop.create_future()
 

@@ -30,7 +30,7 @@ def closing_times(tx: Transaction, alert_ids: Iterable[str]) -> dict[str, int | 
 
 
 def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRow]:
-    """Return the delivery state of the alerts, one row for each channel that was tried."""
+    """Return the alerts' delivery states, one row for each alert and channel that was tried."""
     return _read(tx, "alert_messages_of", alert_ids)
 
 
@@ -38,7 +38,7 @@ def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[Alert
     """Close alerts. `outcomes` maps each alert id to the reason for closing it.
 
     Pass the result of `deliveries()` for these alerts as `messages`. A channel that was never sent an alert
-    does not get its closing message.
+    is not notified that the alert has closed.
     """
     if outcomes:
         tx.save_all("close_alert", [_Closing(*item, tx.now) for item in outcomes.items()])

@@ -131,8 +131,8 @@ def question_details(row: UnalertedQuestion, title: str = "") -> Question:
 def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied], title: str = "") -> Dead:
     """Return a copy of an alert's details that also includes the dead tasks in `rows`.
 
-    All of the tasks failed with the same `cause`. Pass None as `details` for a new alert, which keeps
-    the `title` of the first task.
+    All tasks in `rows` failed with the same `cause`. To start a new alert, pass None as `details` and the
+    first task's title as `title`.
     """
     if details is None:
         details = Dead(cause, without_secrets(error_summary(rows[0].error)), {}, [], rows[0].at, title=title)

@@ -175,8 +175,9 @@ def _outcome(row: ClosedQuestion) -> str:
 def _new_deaths(
     tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, until: int
 ) -> list[AlertChange]:
-    """Group newly dead tasks by cause. Add each group to the open alert for its cause, or open a new
-    alert.
+    """Return the alert changes for tasks that died between two event sequence numbers.
+
+    The tasks are grouped by cause. Each group is added to the open alert for its cause, or gets a new alert.
     """
     dead_lettered = EVENT_NUMBER["dead_lettered"]
     rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)

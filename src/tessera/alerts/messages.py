@@ -120,7 +120,10 @@ def title_of(details: Details) -> str:
 
 
 def _quoted(title: str) -> str:
-    """Return a task's title in quotation marks, on one line and without secrets. It may be empty."""
+    """Return a task's title in quotation marks, on one line and with API keys redacted.
+
+    An empty title gives an empty string.
+    """
     line = without_secrets(reveal_controls(" ".join(title.split())))
     return line and f'"{line[:TITLE_CHARS_MAX]}{"…" if line[TITLE_CHARS_MAX:] else ""}"'
 

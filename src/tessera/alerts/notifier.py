@@ -211,10 +211,9 @@ class Notifier:
             self._send_backlog(engine, channel, changed)
 
     async def _has_role(self, engine: AsyncEngine, now_us: int) -> bool:
-        """Return True if this node is the one that sends alerts.
+        """Take or renew the role of sending alerts, and return True if this node holds the role.
 
-        Only one node has that role at a time. This method takes the role if it is free, and renews it when
-        due.
+        Only one node (service process) sends alerts at a time.
         """
         if self._is_sender and now_us < self._renew_us:
             return True

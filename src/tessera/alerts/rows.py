@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class NodeRole(Row, frozen=True):
-    """The node that currently performs a duty, such as sending alerts. Its turn ends at `expires_at`."""
+    """The node (service process) that holds a duty, such as sending alerts, until `expires_at`."""
 
     holder: str
     expires_at: int
@@ -44,9 +44,9 @@ class AlertMessageRow(Row, frozen=True):
 
     Attributes:
         sends: The number of attempts to send the alert.
-        ends: The number of attempts to send the closing message.
-        sent_at: The time of the last attempt, or None if that attempt is known to have failed.
-        told_at: The time of the last confirmed delivery.
+        ends: The number of attempts to notify the channel that the alert has closed.
+        sent_at: When the last attempt started, or None if that attempt is known to have failed.
+        told_at: When a delivery last succeeded.
         is_over: 1 when nothing is left to send.
     """
 

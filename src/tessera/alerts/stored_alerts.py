@@ -28,12 +28,12 @@ class Delivery(Struct, frozen=True):
 
     @property
     def is_closing(self) -> bool:
-        """True if this is the alert's closing message."""
+        """True if this message announces that the alert has closed."""
         return self.alert.closed_at is not None
 
 
 def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult) -> bool:
-    """Save the alerts that a poll opened, updated or closed.
+    """Save the new, updated and closed alerts that a poll of the store found.
 
     Return False without changing anything if another node has taken over sending, or if one of the alerts was
     closed since the poll. The caller should then poll again.
@@ -68,11 +68,11 @@ def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult)
 def begin_delivery(
     tx: Transaction, runtime: Runtime, holder: str, channel: str, wanted: list[AlertRow], seen: Messages
 ) -> list[Delivery]:
-    """Record an attempt to send alerts to a channel, and return the messages to send.
+    """Record an attempt to send the `wanted` alerts to a channel, and return the messages to send.
 
-    Return an empty list if another node has taken over sending. Skip any alert that has changed since the
-    poll, because it was closed or its delivery state changed. `seen` holds the delivery states that the poll
-    read.
+    `wanted` and `seen` (the delivery states) were read in an earlier transaction. An alert is skipped if it
+    has been closed or its delivery state has changed since then. Return an empty list if another node has
+    taken over sending.
     """
     if not holds_role(tx, holder):
         return []

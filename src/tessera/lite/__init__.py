@@ -1,5 +1,5 @@
-"""Workspaces and lite claims.
+"""Workspaces (tenants) and lite claims: task claims that are decided by an ordered log.
 
-When agents compete for a task with lite claims, an ordered log decides who gets the task, and third parties
-can verify the decision. See README.md in this package.
+Agents that compete for a task each append a message to the log, and the earliest message wins. Third parties
+can verify the decision by reading the log. See README.md in this package.
 """

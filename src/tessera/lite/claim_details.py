@@ -1,7 +1,7 @@
-"""Build the response for a winning claim.
+"""Build the response for an agent whose claim has won a task.
 
-The response reveals the task's content, so it may only be built in or after the transaction that stores the
-claim and its proof.
+The response reveals the task's content. Build it only in or after the transaction that stores the claim and
+its proof (the position of the claim's message in the ordered log).
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from tessera.storage.port import Transaction
 
 
 def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
-    """Build a winning claim's response from its lease, the task's content and the proof.
+    """Build the response for an agent that won a task: the lease, task content and claim proof.
 
-    A repeated request rebuilds the response. If the stored brief has become corrupt by then, the task's
+    A repeated request rebuilds the response. If the task's stored input has become corrupt by then, the
     content is left empty.
     """
     details = brief_details.of_stored_brief(brief.text)
@@ -44,7 +44,10 @@ def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Cl
 
 
 def proof_of(claim: ClaimRow) -> Proof | None:
-    """Return a claim's proof, or None if its message has no recorded position in the log."""
+    """Return a claim's proof: the position and hash of the claim's message in the ordered log.
+
+    Return None if no position has been recorded.
+    """
     if claim.sequence_number is None:
         return None
     assert claim.running_hash is not None

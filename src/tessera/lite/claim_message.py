@@ -1,9 +1,9 @@
-"""The format of the message that a lite claim appends to the log: exactly twelve fields.
+"""The format of the message that an agent's claim on a task appends to the ordered log.
 
-No field can contain user text. Five ids and the idempotency key appear only as commitments, which are hashes
-keyed with the workspace's secret. Without the secret, a reader of the log cannot recover even a short id by
-guessing, or tell that two workspaces use the same id. The other fields are numbers, a timestamp and a random
-id.
+The log may be public, so none of the twelve fields can contain user text. The idempotency key and the
+workspace, queue, role, task and agent ids appear only as commitments: hashes keyed with the workspace's
+secret. Without the secret, a reader of the log cannot recover even a short id by guessing, or tell that two
+workspaces use the same id. The other fields are the message type, numbers, a timestamp and a random claim id.
 
 The message has one exact encoding, so that all readers agree.
 """
@@ -62,7 +62,7 @@ class LiteClaim(Struct, frozen=True, gc=False):
 
 
 class Commitments:
-    """Computes commitments: the hashes that replace a workspace's ids in the log.
+    """Computes commitments: keyed hashes that hide a workspace's ids in the ordered log of claims.
 
     A commitment is the hex HMAC-SHA-256 of an id, keyed with the workspace's secret. The kind of id is hashed
     too, so an agent and a task with the same name get unrelated commitments.
@@ -78,9 +78,10 @@ class Commitments:
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """Return the topic id for a role in the local log.
+        """Derive the id of the topic (message stream) that holds the claims made under an agent role.
 
-        The id is built from 48 bits of the keyed hash of `role_id`.
+        The id is built from 48 bits of the keyed hash of `role_id`. Only the store's own log uses such ids,
+        because Hedera assigns topic ids itself.
         """
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 
@@ -104,7 +105,10 @@ def claim_message(
     idempotency_key: str,
     created_at: str,
 ) -> bytes:
-    """Build and encode a claim message. Raises `InvalidRequest` if a value does not fit the format."""
+    """Build and encode the log message that announces an agent's claim on a task.
+
+    Raises `InvalidRequest` if a value does not fit the message format.
+    """
     return encode(
         LiteClaim(
             claim_id=claim_id,

@@ -1,7 +1,8 @@
-"""The lite claim operations, which reserve a task, append a message to the log and record the outcome.
+"""The operations with which a workspace's agents claim tasks. An ordered log picks the winner.
 
-The log is called between two transactions, so no transaction stays open while waiting for the log. If the
-process dies midway, the claim stays reserved until `recover_claims` finishes it.
+A claim has three steps: reserve a task, append a message to the log, and record whether that message was the
+first for the task. The first and last steps are separate transactions, so none stays open while waiting for
+the log. If the process dies midway, the claim stays reserved until `recover_claims` finishes it.
 
 See docs/decisions/lite-claims.md#a-claim-has-three-steps.
 """
@@ -64,9 +65,10 @@ def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
 
 
 def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
-    """Append a claim's message to the log, determine which claim won the task, and store the outcome.
+    """Compete for a task: append the reserved claim's message to `log`, and store the outcome.
 
-    Returns None if the log does not show the message in time. `recover_claims` then finishes the claim later.
+    Other agents may claim the same task, and the earliest valid message in the log wins. Returns None if the
+    new message cannot be read back in time. `recover_claims` then finishes the claim later.
     """
     claim = reserved.claim
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
@@ -90,8 +92,8 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
 
 
 def payer_of(proof: Proof) -> str:
-    """Return the account that paid the fee for the proof's log message.
+    """Return the id of the account that sent the log message described by `proof`.
 
-    This is the store's own account. It is the only trusted account for a role that lists none.
+    Hedera calls the sender the payer, because the sender pays the message's fee.
     """
     return proof.transaction_id.partition("@")[0]

@@ -1,4 +1,7 @@
-"""Select the ordered log for lite claims from the environment."""
+"""Open the ordered log that decides which agent wins a task.
+
+`TESSERA_LITE_LOG` selects either a log in the store's own tables or the public Hedera network.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ if TYPE_CHECKING:
 
 
 def open_log(runtime: Runtime) -> OrderedLog:
-    """Open the configured log. Raises `InvalidRequest` if its settings are invalid."""
+    """Open the ordered log that `TESSERA_LITE_LOG` selects.
+
+    Raises `InvalidRequest` if the log's settings are invalid.
+    """
     settings = _settings()
     if settings.lite_log == "local":
         return open_local_log()

@@ -65,17 +65,21 @@ def define_workspace(
 
 
 class RoleDefinition(Struct, frozen=True):
-    """A request to define a role. `is_local` is True if the store is configured to use the local log."""
+    """A request to define an agent role, and where the role's claims will be logged.
+
+    `is_local` is True if claims are logged in the store's own tables, and False if on the Hedera network.
+    """
 
     request: DefineRole
     is_local: bool
 
 
 def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]:
-    """Create a role, or update the given settings of an existing one.
+    """Create an agent role in a workspace, or update the given settings of an existing role.
 
-    A role's topic cannot change, because it holds the proofs of past claims. A new role's topic must be in
-    the configured log.
+    Each role has a topic: a stream in the ordered log that records the claims on the role's tasks. The topic
+    cannot be changed later, because past claims are verified against it. For a new role, `topic_id` is
+    required if the log is on the Hedera network, and must be omitted if the log is in the store.
     """
     return (yield VerbStep(_DEFINE_ROLE, RoleDefinition(request, log.is_local)))
 
@@ -121,8 +125,8 @@ def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRo
 def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AssignQueue) -> WorkspaceQueue:
     """Permanently assign a queue to a workspace. Only the workspace's keys and admins can then see the queue.
 
-    The queue must exist and must never have contained a task, because agents cannot claim tasks that were
-    added before the assignment.
+    The queue must exist and must never have contained a task. A workspace's agents claim tasks by role, and
+    tasks added before the assignment would have no role.
     """
     grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)

@@ -1,4 +1,4 @@
-"""Operations that export what a third party needs to verify a topic independently."""
+"""Operations that export claim messages and workspace secrets, so auditors can verify claims."""
 
 from __future__ import annotations
 
@@ -18,10 +18,12 @@ from tessera.storage.port import Transaction
 
 
 def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
-    """List the messages in a role's topic after a sequence number, in a mirror node's format.
+    """List the log messages that record the claims on an agent role's tasks.
 
-    The messages reveal how busy a workspace is, so reading them requires an API key of that workspace or an
-    admin key. Fails with `unavailable` if the topic is on a network that is not configured.
+    The page starts after the sequence number `after`. Messages have the format of Hedera's public read API (a
+    mirror node). They reveal how busy a workspace is, so reading them requires an API key of that workspace
+    or an admin key. Fails with `unavailable` if the messages are on the Hedera network and the service is not
+    configured to use Hedera.
     """
     topic, is_local = yield ReadStep(_TOPIC, request)
     rows = yield from require_log(log, is_local).read(topic.topic_id, request.after, request.limit)
@@ -33,9 +35,10 @@ def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[Top
 def topic_of_role(
     tx: Transaction, runtime: Runtime, caller: Caller, request: TopicRows
 ) -> tuple[RoleTopic, bool]:
-    """Return a role's topic, and whether the topic is in the local log.
+    """Look up the topic (message stream) that records the claims on an agent role's tasks.
 
-    Raises `NotFound` if the role does not exist or the caller may not see it.
+    Return the topic and a flag that is True if the topic is kept in the store, not on Hedera. Raises
+    `NotFound` if the role does not exist or the caller may not see it.
     """
     if request.workspace_id is not None:
         workspace_views.require_workspace(tx, caller, request.workspace_id)

@@ -1,4 +1,4 @@
-"""An ordered log on a Hedera network, written through the SDK and read from a mirror node.
+"""An ordered log on the public Hedera ledger, read through a mirror node (Hedera's read API).
 
 Each message is signed once, so the network accepts it at most once however often it is sent. If it is unclear
 whether a message arrived, the message is looked up, and is never resent as a new transaction. The network's
@@ -45,9 +45,10 @@ class HederaLog:
         self._runtime = runtime
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Append a message and return a pending proof.
+        """Append a message to a Hedera topic, and return an unverified `Proof` of its position.
 
-        The proof's consensus time is None if the mirror node does not have the message yet.
+        The proof's `consensus_timestamp` is None if Hedera's mirror node (read API) does not have the message
+        yet.
 
         Raises `Unavailable` on failure. If the error's `definite` flag is true, the message was not appended.
         Otherwise the message may be in the topic or may arrive later.
@@ -56,25 +57,28 @@ class HederaLog:
         return (yield Work(partial(self._append, topic_id, message), outside=True))
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, then wait until the mirror node has it.
+        """Append a claim message to a Hedera topic, and wait until the message can be read back.
 
-        Return the proof and the messages from sequence number `after + 1` through the new one. The messages
-        are None if the mirror does not have them in time.
+        Return `(proof, messages)`. `proof` gives the new message's position in the topic. `messages` runs
+        from sequence number `after + 1` through the new message, and is None if the wait times out.
         """
         proof = yield from self.append(topic_id, message)
         return proof, (yield from wait_for_rows(self, topic_id, after, proof.sequence_number))
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """Return a topic's messages after a sequence number. The mirror may lack the newest messages."""
+        """Return a topic's messages after a sequence number.
+
+        The newest messages may be missing, because Hedera's mirror node (read API) lags by a few seconds.
+        """
         return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
 
     def payer(self) -> Operation[str]:
-        """Return the operator's account, which pays for messages."""
+        """Return the id of the Hedera account that sends this store's messages and pays their fees."""
         yield from ()
         return self._network.account
 
     def make_topic(self) -> Operation[str]:
-        """Create a topic that only the holder of the submit key can write to, and return its id."""
+        """Create a Hedera topic and return its id. Only the configured private key can write to it."""
         return (yield Work(self._network.create_topic, outside=True))
 
     def close(self) -> None:
@@ -116,7 +120,10 @@ class HederaLog:
     def _find_on_mirror(
         self, topic_id: str, message: bytes, signed: Signed, placed: Placed | None
     ) -> TopicMessage | None:
-        """Poll the mirror for a message and return it, or return None on timeout."""
+        """Poll Hedera's mirror node (read API) until a sent message appears, and return the message.
+
+        Return None on timeout.
+        """
         for _ in self._attempts():
             try:
                 if placed is not None:

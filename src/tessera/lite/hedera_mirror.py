@@ -117,7 +117,10 @@ class MirrorLog:
         raise InvalidRequest("cannot append messages: a mirror node is read-only")
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
-        """Return a topic's messages after a sequence number. The mirror may lack the newest messages."""
+        """Return a topic's messages after a sequence number.
+
+        The newest messages may be missing, because Hedera's mirror node (read API) lags by a few seconds.
+        """
         return (yield Work(partial(rows_of, self._mirror, topic_id, after, limit), outside=True))
 
     def make_topic(self) -> Operation[str]:
@@ -126,7 +129,11 @@ class MirrorLog:
         raise InvalidRequest("cannot create a topic: a mirror node is read-only")
 
     def payer(self) -> Operation[str]:
-        """Return the configured payer account. If none is configured, return the store's local account."""
+        """Return the id of the account whose messages are trusted by default.
+
+        This is the `account` given to the constructor. If that was None, it is the id derived from the
+        store's id.
+        """
         if self._account is not None:
             return self._account
         return (yield from LOCAL.payer())

@@ -183,7 +183,11 @@ class Network:
         return Placed(receipt.topic_sequence_number, bytes(receipt.topic_running_hash))
 
     def create_topic(self) -> str:
-        """Create a topic that only the submit key can write to. No memo is set, because memos are public."""
+        """Create a Hedera topic and return its id.
+
+        Only the constructor's `submit_key` (by default `key`) can write to the topic. No memo is set, because
+        memos are public.
+        """
         transaction = TopicCreateTransaction(submit_key=self._submit_key.public_key())
         try:
             receipt = transaction.execute(self._client(), validate_status=True)

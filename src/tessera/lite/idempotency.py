@@ -1,4 +1,8 @@
-"""Idempotency for lite claims: a repeated request gets the original response until the response expires."""
+"""Idempotency keys for the claim requests of a workspace's agents.
+
+Each response is stored for a limited time. During that time, a request with the same key gets the stored
+response instead of claiming another task.
+"""
 
 from __future__ import annotations
 
@@ -60,8 +64,9 @@ def previous_response(
 
     Returns `Pending` if a claim with the same key is in progress, or None if the new claim should proceed.
 
-    If another agent wins a task, the same request may try the next task. Pass the id of the losing claim as
-    `last`, so that the new try is not mistaken for a repeated request.
+    One request may try several tasks in turn, because other agents can take a task first. `last` is the id of
+    the claim from this request's previous try, if any. It keeps the next try from being mistaken for a
+    repeated request.
     """
     row: RequestRow | None = tx.one(
         "request_keyed",

@@ -39,19 +39,19 @@ class LocalLog:
     contests = CONTESTS_PER_CLAIM
 
     def append(self, topic_id: str, message: bytes) -> Operation[Proof]:
-        """Append a message in its own transaction, and return a proof that is already verified."""
+        """Append a message in its own transaction, and return a verified `Proof` of its position."""
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message))
         return result[0]
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, and return `(proof, messages)`.
+        """Append a claim message to a topic, and read back the messages that lead up to it.
 
-        `messages` runs from sequence number `after + 1` through the new message.
+        Return `(proof, messages)`. `proof` gives the new message's position in the topic. `messages` runs
+        from sequence number `after + 1` through the new message.
 
-        The append and the read normally share one transaction. A long read happens after the transaction
-        instead, so that it does not delay other writes. A read can be long if an earlier claim for the task
-        was abandoned long ago.
+        The append and the read normally share one transaction. More than `ROWS_PER_APPEND_MAX` earlier
+        messages are read after the transaction instead, so that other writes are not delayed.
         """
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))
@@ -65,7 +65,7 @@ class LocalLog:
         return (yield ReadStep(_READ, ReadTopic(topic_id, after, limit)))
 
     def payer(self) -> Operation[str]:
-        """Return the account id that this store uses in the local log."""
+        """Return the Hedera-style account id that marks this store as the sender of its messages."""
         return (yield ReadStep(_PAYER, Nothing()))
 
     def make_topic(self) -> Operation[str]:
@@ -82,8 +82,8 @@ class LocalLog:
 def append_message(tx: Transaction, runtime: Runtime, caller: Caller, request: AppendMessage) -> AppendResult:
     """Append a message to a topic, creating the topic if needed.
 
-    The message's consensus time is normally the transaction's time. Consensus times must increase across all
-    topics, so a message is always timed at least one nanosecond after the previous message.
+    The message's timestamp (`consensus_timestamp`) is normally the transaction's time. As on Hedera,
+    timestamps must increase across all topics, so each is at least one nanosecond after the previous one.
     """
     (result,) = append_messages(tx, runtime, [(caller, request)])
     return result
@@ -116,7 +116,7 @@ def append_messages(
 
 
 class _Placed(TopicMessageRow, frozen=True):
-    """A message with its topic id, as the parameters of the `add_topic_message` statement."""
+    """A new message together with its topic id, ready to be inserted into the database."""
 
     topic_id: str
 
@@ -186,18 +186,18 @@ def read_topic(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
 
 
 def own_account(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> str:
-    """Return the account id that this store uses in the local log."""
+    """Return the Hedera-style account id that marks this store as the sender of its log messages."""
     return account_of(tx.one("own_id").value)
 
 
 @lru_cache(maxsize=64)
 def account_of(store_id: str) -> str:
-    """Derive a store's account id in the local log, using 48 bits of the SHA-256 of `store_id`."""
+    """Derive a Hedera-style account id (`0.0.N`) from 48 bits of the SHA-256 of `store_id`."""
     return f"0.0.{int.from_bytes(hashlib.sha256(store_id.encode()).digest()[:6], 'big')}"
 
 
 def to_model(row: TopicMessageRow, topic_id: str) -> TopicMessage:
-    """Convert a stored message to a mirror node's format."""
+    """Convert a stored row to a `TopicMessage`, the format that Hedera's read API also uses."""
     return TopicMessage(
         consensus_timestamp=timestamp(row.consensus_ns),
         message=row.message,

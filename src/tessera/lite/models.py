@@ -1,4 +1,4 @@
-"""Request and response models for workspaces, lite claims and the ordered log."""
+"""Request and response models for workspaces, their agents' claims and the ordered log."""
 
 from __future__ import annotations
 
@@ -80,9 +80,9 @@ class WorkspaceRef(Model, frozen=True):
 class DefineRole(Model, frozen=True):
     """A request to create or update a role. Omitted fields stay unchanged.
 
-    `topic_id` is the Hedera topic that receives the role's claims. Omit it when using the local log. A
-    message in that topic counts only if it comes from one of the `accounts`. The default is the account that
-    the store uses to pay for its own messages.
+    `topic_id` is the topic (message stream) on the Hedera network that records the claims on the role's
+    tasks. Omit it if claims are logged in the store itself. `accounts` lists the Hedera accounts whose
+    messages are trusted in that topic. By default, only the store's own account is trusted.
 
     `lease_seconds` is the default lease duration for the role's claims. If it is null, the queue's setting
     applies.
@@ -97,7 +97,10 @@ class DefineRole(Model, frozen=True):
 
 
 class Role(Answer, frozen=True):
-    """A role in a workspace, and the topic that receives its claims."""
+    """A role that a workspace's agents can have and that its tasks can require.
+
+    `topic_id` identifies the stream of log messages that records the claims on the role's tasks.
+    """
 
     workspace_id: str
     role_id: str
@@ -168,7 +171,7 @@ class LiteTaskSpec(Model, frozen=True):
 
 
 class _Attempt(Model, frozen=True):
-    """The fields that all lite claim requests share."""
+    """The fields that `ClaimNext` and `ClaimTask` requests share."""
 
     agent_id: KnownId
     idempotency_key: IdempotencyKey
@@ -193,7 +196,10 @@ class ClaimTask(_Attempt, frozen=True, kw_only=True):
 
 
 class Claimed(Answer, frozen=True, tag_field="status", tag="claimed"):
-    """A successful claim, with the lease, the task's content and the proof from the log."""
+    """A successful claim, with the lease and the task's content.
+
+    `proof` locates the claim's message in the ordered log, so that third parties can verify the claim.
+    """
 
     status: ClassVar[str] = "claimed"
 
@@ -234,7 +240,8 @@ class Missed(Answer, frozen=True, tag_field="status", tag="missed"):
 class Rejected(Answer, frozen=True, tag_field="status", tag="rejected"):
     """The response when a claim is not permitted.
 
-    If `retryable` is true, the same request may succeed later. Use a new idempotency key for the retry.
+    If `retryable` is true, a later attempt may succeed. Give that attempt a new idempotency key, because the
+    old key may return this rejection again.
     """
 
     status: ClassVar[str] = "rejected"
@@ -301,10 +308,11 @@ AccountId = Annotated[str, Meta(pattern=names.ENTITY_PATTERN)]
 
 
 class Proof(Answer, frozen=True):
-    """The position of a claim's message in the log.
+    """The position of a task claim's message in the ordered log, for verifying the claim.
 
     The status changes from `pending` to `verified` once Tessera has read the message back and checked its
-    running hash. Until then, a `consensus_timestamp` from a Hedera network is provisional.
+    running hash (the log's hash chain). Until then, a `consensus_timestamp` from a Hedera network is
+    provisional.
     """
 
     status: Literal["pending", "verified"]
@@ -316,7 +324,10 @@ class Proof(Answer, frozen=True):
 
 
 class InitialTransaction(Answer, frozen=True):
-    """The first transaction of a message that was split into chunks."""
+    """The id of the Hedera transaction that carried the first chunk of a message.
+
+    Hedera splits a long message into chunks and sends each chunk in its own transaction.
+    """
 
     account_id: str
     transaction_valid_start: str
@@ -333,7 +344,10 @@ class ChunkInfo(Answer, frozen=True):
 
 
 class TopicMessage(Answer, frozen=True):
-    """One message in a topic, in the format of a Hedera mirror node."""
+    """One message in a topic (an append-only stream) of the ordered log that decides claims.
+
+    The fields match those that the public Hedera ledger's REST API returns.
+    """
 
     consensus_timestamp: str
     message: bytes
@@ -379,9 +393,10 @@ class TopicMessages(Answer, frozen=True):
 
 
 class TopicRows(Model, frozen=True):
-    """A request for the messages in a role's topic after a sequence number.
+    """A request for the log messages that record the claims on an agent role's tasks.
 
-    `workspace_id` is required if several workspaces have a role with this id.
+    `after` is the sequence number to start after. `workspace_id` is required if several workspaces have a
+    role with this id.
     """
 
     role_id: KnownId
@@ -391,13 +406,13 @@ class TopicRows(Model, frozen=True):
 
 
 class TopicVerified(Answer, frozen=True):
-    """The result of verifying one topic.
+    """The result of verifying one topic: the stream of log messages for an agent role's claims.
 
     `rows` counts the messages checked, and `claims` counts the stored claims checked. `contests` counts the
-    contests in those messages. A contest is the set of claims that compete for one lease. `unseen` counts the
-    claims that have not reached Hedera's mirror node yet.
+    leases that were competed for in those messages. `unseen` counts the claims that Hedera's mirror node
+    (read API) does not show yet.
 
-    `finding` is the first problem found, if any. If the topic could not be read, `unread` says why. Such a
+    `finding` is the first problem found, if any. If the topic could not be read, `unread` says why. An unread
     topic may still be valid.
     """
 

@@ -1,4 +1,7 @@
-"""Create the Hedera log described by the settings. Network connections are opened on first use."""
+"""Build the client that logs task claims on the public Hedera network, from the settings.
+
+Network connections are opened on first use.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ PUBLIC_MIRRORS: Final = {
 
 
 def log_of(settings: LogSettings, runtime: Runtime) -> OrderedLog:
-    """Create the Hedera log. Raises `InvalidRequest` if a required setting or the SDK is missing."""
+    """Return an `OrderedLog` on the Hedera network that `settings` describes.
+
+    Raises `InvalidRequest` if a required setting or Hedera's SDK is missing.
+    """
     if settings.hedera_account is None or settings.hedera_key_file is None:
         raise InvalidRequest("a log on Hedera needs TESSERA_HEDERA_ACCOUNT and TESSERA_HEDERA_KEY_FILE")
     try:

@@ -1,6 +1,6 @@
-"""The interface of the ordered log, which decides the winner when several lite claims compete for a task.
+"""The interface of the ordered log, which picks the winner when agents claim the same task.
 
-The log is either in the local store or on a public network.
+The log is kept either in the store's own tables or on the public Hedera network.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ AppendResult: TypeAlias = "tuple[Proof, list[TopicMessage] | None]"
 
 
 class OrderedLog(Protocol):
-    """A set of append-only topics. Every reader sees a topic's messages in the same order.
+    """A set of topics: append-only message streams that all readers see in the same order.
 
-    The methods that do I/O are generators of steps, to be called with `yield from` inside another operation.
-    No method makes a network call during a transaction.
+    The methods that do I/O are generators. Call them with `yield from` inside another `Operation`. No method
+    makes a network call during a transaction.
     """
 
     @property
@@ -34,14 +34,17 @@ class OrderedLog(Protocol):
 
     @property
     def contests(self) -> int:
-        """The maximum number of tasks that one `claim_next` call may try. Each try appends one message."""
+        """The maximum number of tasks that one `claim_next` call competes for before giving up.
+
+        Each try appends one message to the log.
+        """
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
         """Durably append a claim message, and return `(proof, messages)`.
 
-        `messages` holds the topic's messages from `after + 1` up to and including the new message. The caller
-        uses them to determine which claim won the task. `messages` is None if the append succeeded but the
-        log does not show all of them yet.
+        `proof` gives the new message's position in the topic. `messages` holds the topic's messages from
+        `after + 1` through the new message. The caller uses them to determine which claim won the task.
+        `messages` is None if the append succeeded but the log does not show all of them yet.
 
         Raises `InvalidRequest` unless the message has 1 to 1,024 bytes. Raises `Unavailable` with
         `definite=False` if the outcome is unknown, in which case the message may be in the topic or arrive
@@ -51,23 +54,23 @@ class OrderedLog(Protocol):
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
         """Return a topic's messages after a sequence number, in order. An unknown topic is empty.
 
-        A public log's mirror can lag by a few seconds.
+        On the Hedera network, a new message can take a few seconds to become readable.
         """
 
     def close(self) -> None:
         """Release the log's connections."""
 
     def make_topic(self) -> Operation[str]:
-        """Create a topic for a role and return the topic's id.
+        """Create a topic (an append-only message stream) and return its id.
 
         Raises `InvalidRequest` if the log is read-only or creates topics automatically.
         """
 
     def payer(self) -> Operation[str]:
-        """Return the account that pays the fee when this store appends a message.
+        """Return the id of the account under which this store appends messages.
 
-        A role can list the accounts whose messages count as valid. If it lists none, only this account's
-        messages count.
+        Hedera calls this account the payer, because it pays a fee for each message. By default, claim
+        messages from other accounts are ignored.
         """
 
 
@@ -87,11 +90,16 @@ class LazyLog:
 
     @property
     def contests(self) -> int:
-        """The configured maximum number of tasks that one `claim_next` call may try."""
+        """The maximum number of tasks that one `claim_next` call competes for before giving up."""
         return self._settings().lite_contests
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message, and return `(proof, messages)`. See `OrderedLog.enter`."""
+        """Append a claim message to a topic, and read back the messages that lead up to it.
+
+        Return `(proof, messages)`. `proof` gives the new message's position in the topic. `messages` runs
+        from sequence number `after + 1` through the new message, and is None if the log does not show them
+        all yet.
+        """
         return self._log().enter(topic_id, message, after)
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
@@ -99,11 +107,11 @@ class LazyLog:
         return self._log().read(topic_id, after, limit)
 
     def make_topic(self) -> Operation[str]:
-        """Create a topic for a role and return the topic's id."""
+        """Create a topic (an append-only message stream) and return its id."""
         return self._log().make_topic()
 
     def payer(self) -> Operation[str]:
-        """Return the account that pays for appends."""
+        """Return the id of the account under which this store appends messages."""
         return self._log().payer()
 
     def close(self) -> None:

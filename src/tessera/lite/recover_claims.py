@@ -1,4 +1,8 @@
-"""Finish lite claims that were interrupted between steps, based on the contents of the log."""
+"""Finish task claims that were interrupted, for example by a crash.
+
+A workspace's agent claims a task by appending a message to an ordered log. Recovery reads that log to learn
+whether the message arrived and whether it was the first for the task.
+"""
 
 from __future__ import annotations
 
@@ -36,10 +40,12 @@ from tessera.storage.port import Transaction
 
 
 class InterruptedClaim(Struct, frozen=True):
-    """A claim that was interrupted between steps.
+    """An agent's unfinished attempt to claim a task, with what is needed to find its log message.
 
-    `accounts` lists the trusted accounts. Messages from any other account are ignored. `is_local` is True if
-    the claim's topic is in the local log.
+    Attributes:
+        claim: The stored claim, whose outcome has not been recorded.
+        accounts: The sender accounts whose log messages are trusted. If empty, only the store's own.
+        is_local: True if the log is in the store's tables, and False if it is on the Hedera network.
     """
 
     claim: ClaimRow
@@ -55,12 +61,15 @@ class RecoveryWork(Struct, frozen=True):
 
 
 def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
-    """Finish claims that were interrupted at least a minute ago, and verify pending proofs.
+    """Finish the task claims that were interrupted at least a minute ago.
 
-    If the log shows that a claim won its task, the lease is granted. The agent can retrieve the lease by
-    retrying with the same idempotency key. If a claim's message never reached the log, the claim is voided,
-    and so are competing claims for the same lease. Claims on a network that is not configured are skipped.
-    Expired idempotency records are deleted.
+    If the ordered log shows that a claim won its task, the lease is granted. The agent can retrieve the lease
+    by retrying with the same idempotency key. If a claim's message never reached the log, the claim is
+    voided, and so are competing claims for the same lease. Claims logged on the Hedera network are skipped
+    unless Hedera is configured.
+
+    This operation also deletes expired idempotency records, and checks each `pending` proof (a claim's
+    recorded position in the log) against the log.
     """
     work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
     outcomes: Counter[int] = Counter()
@@ -109,9 +118,10 @@ def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
 
 
 def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:
-    """Read the messages that may compete with a claim, up to and including the claim's own message.
+    """Read the log messages that decide whether `claim` was the first claim on its task.
 
-    If the claim's message is not in the log, read to the end of the topic.
+    Reading starts after `claim.after_sequence` and ends with the message sent for `claim`. If that message is
+    not in the log, read to the end of the topic.
     """
     rows: list[TopicMessage] = []
     after = claim.after_sequence
@@ -133,9 +143,10 @@ def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) ->
 
 
 def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
-    """Determine from the log whether a claim's message arrived, and which claim won the task.
+    """Determine the outcome of `claim` from `rows`, the messages read from the ordered log.
 
-    If the claim's message arrived, it must be the last of `rows`.
+    If the message sent for `claim` reached the log, it must be the last of `rows`. The result gives that
+    message's position and the id of the claim that won the task.
     """
     message = decode(claim.message.encode())
     if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):
@@ -145,7 +156,10 @@ def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -
 
 
 def _proof(row: TopicMessage) -> Proof:
-    """Build a pending proof from a message. `verify_proofs` checks the proof's running hash later."""
+    """Build a `Proof` that records a claim message's position in the ordered log.
+
+    The proof's status is `pending` until `verify_proofs` has checked it against the log's hash chain.
+    """
     first = None if row.chunk_info is None else row.chunk_info.initial_transaction_id
     return Proof(
         status="pending",

@@ -1,6 +1,7 @@
-"""The first step of a lite claim: check permissions, choose a task and store the claim.
+"""The first step of claiming a workspace's task: check permissions and choose the task.
 
-The claim is stored before its message is sent. This step reveals nothing about the task to the caller.
+The claim is stored as `reserved`. The next step appends a message to the ordered log, which decides between
+competing agents. Until then, nothing about the task is revealed to the caller.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Reserve(Struct, frozen=True):
         request: The caller's request.
         tried: The internal numbers (`serial`) of the tasks that this request has already tried.
         last: The id of the previous claim made for this request, if any.
-        is_local: True if the configured log is the local one.
+        is_local: True if claims are logged in the store's own tables, and False if on Hedera.
         contests: The maximum number of tasks that one request may try.
     """
 
@@ -64,12 +65,10 @@ class Reserve(Struct, frozen=True):
 
 
 class Reserved(Struct, frozen=True):
-    """A reserved claim that is ready to be appended to the log.
+    """A stored claim on a task, whose message is ready to be appended to the ordered log.
 
-    `task` is the keyed hash that stands for the task id in the log.
-
-    `accounts` lists the trusted accounts. A log message counts only if one of them paid its fee. If the list
-    is empty, only the store's own account is trusted.
+    `task` is the keyed hash that stands for the task id in the log. `accounts` lists the sender accounts
+    whose log messages are trusted. If the list is empty, only this store's own messages are trusted.
     """
 
     claim: ClaimRow
@@ -131,7 +130,10 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
 def _decide(
     tx: Transaction, runtime: Runtime, caller: Caller, target: ClaimTarget, reserve: Reserve
 ) -> Reserved | NoTasks | Missed | Rejected:
-    """Check the agent and choose a task. Return the claim to reserve, or a response without a task."""
+    """Check that the agent is active and eligible, then choose a task and build a claim on it.
+
+    If there is no task for the agent, or the request is not allowed, return the response to send instead.
+    """
     agent: AgentRow | None = tx.one(
         "agent_named", workspace_id=target.workspace_id, agent_id=reserve.request.agent_id
     )

@@ -36,7 +36,11 @@ class AgentRow(Row, frozen=True):
 
 
 class ClaimRow(Row, frozen=True):
-    """One attempt to claim a task. The proof fields are set once its message is in the log."""
+    """One attempt by an agent to claim a task.
+
+    The fields from `sequence_number` onward locate the claim's message in the ordered log. They are None
+    until the message's position is recorded.
+    """
 
     claim_id: str
     workspace_id: str
@@ -105,7 +109,10 @@ class TopicMessageRow(Row, frozen=True):
 
 
 class RoleTopic(Row, frozen=True):
-    """A role's topic. `accounts` is a JSON array of the accounts whose messages are valid in the topic."""
+    """An agent role and the topic (message stream) that logs the claims on the role's tasks.
+
+    `accounts` is a JSON array of the sender accounts whose messages are trusted in the topic.
+    """
 
     topic_id: str
     workspace_id: str
@@ -114,7 +121,10 @@ class RoleTopic(Row, frozen=True):
 
 
 class PlacedClaim(Row, frozen=True):
-    """A claim's position in the log, with all the values needed to rebuild the claim's message."""
+    """A stored task claim, with the position of the message that recorded it in the ordered log.
+
+    The row has all the values needed to rebuild that message and compare it with the log.
+    """
 
     claim_id: str
     state: int
@@ -135,7 +145,7 @@ class PlacedClaim(Row, frozen=True):
 
 
 class PendingProof(Row, frozen=True):
-    """A proof that has not been verified yet."""
+    """A claim's recorded position in the ordered log, not yet checked against the log itself."""
 
     claim_id: str
     message: str

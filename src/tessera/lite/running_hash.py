@@ -47,14 +47,14 @@ def entity(name: str) -> Entity:
 
 
 def timestamp(consensus_ns: int) -> str:
-    """Format a consensus time as mirror nodes do: seconds, a dot and nine digits of nanoseconds."""
+    """Format nanoseconds since 1970 as a Hedera timestamp, such as `1700000000.000000042`."""
     seconds, nanos = divmod(consensus_ns, SECOND_NS)
     return f"{seconds}.{nanos:09d}"
 
 
 @lru_cache(maxsize=1_024)
 def nanoseconds(stamp: str) -> int:
-    """Parse a consensus time into nanoseconds since 1970.
+    """Parse a Hedera timestamp, such as `1700000000.000000042`, into nanoseconds since 1970.
 
     Raises `ValueError` unless there are exactly nine fractional digits, since fewer would be ambiguous.
     """

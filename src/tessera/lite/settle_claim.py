@@ -1,6 +1,7 @@
-"""The last step of a lite claim: lease the task if the claim came first in the log, or record the loss.
+"""The last step of claiming a workspace's task: grant the lease or record the loss.
 
-The task's content is revealed only in this transaction or a later one.
+A claim wins if its message is the first for the task in the ordered log. The task's content is revealed only
+in this step's transaction or a later one.
 """
 
 from __future__ import annotations
@@ -44,9 +45,9 @@ class Settle(Struct, frozen=True):
 
 
 class Settled(Struct, frozen=True):
-    """A claim's final state.
+    """The outcome of an agent's attempt to claim a task that other agents may also have claimed.
 
-    If the claim got the lease, `answer` is the response for the agent. Otherwise `why` gives the reason.
+    If the agent got the lease, `answer` is the response to send. Otherwise `why` gives the reason.
     """
 
     state: int
@@ -55,13 +56,14 @@ class Settled(Struct, frozen=True):
 
 
 def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
-    """Finalize a claim: store its proof, and lease the task if the claim won and the task is still available.
+    """Record a claim's outcome, and lease the task to the agent if the claim won.
 
-    A claim may win but no longer qualify for the lease, or its message may never reach the log. In both cases
-    no lease is granted, but the task's fencing token is still incremented. This voids all log messages for
-    the old token, so a late message cannot win the task.
+    A claim wins if its message is the first for the task in the ordered log. The winner gets no lease if, for
+    example, the queue was paused or the agent was deactivated meanwhile. In that case, or if the message
+    never reached the log, a task that is still ready gets a new fencing token. This voids all log messages
+    for the old token, so a late message cannot win the task.
 
-    A claim that is already final is left unchanged.
+    A claim whose outcome is already recorded is left unchanged.
     """
     claim: ClaimRow = tx.one("claim_named", claim_id=settle.claim_id)
     if claim.state != RESERVED:
@@ -132,7 +134,7 @@ def _request(tx: Transaction, claim: ClaimRow) -> RequestRow | None:
 
 
 def _settled(claim: ClaimRow, state: int, now: int, proof: Proof | None, runtime: Runtime) -> ClaimRow:
-    """Return the claim's updated row, with its final state and its position in the log."""
+    """Return a copy of `claim` with its final `state` and the fields of `proof`, if given."""
     after = replace(claim, state=state, settled_at=now)
     if proof is None:
         return after

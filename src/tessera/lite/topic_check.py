@@ -30,7 +30,10 @@ class TopicCheck:
         self._logged: list[LiteClaim | None] = []
 
     def rows(self, page: Sequence[TopicMessage]) -> str | None:
-        """Verify a page's hash chain and record the winning claims. Return the first problem, or None."""
+        """Verify a page of log messages against the hash chain, and note who claimed each task first.
+
+        Return a description of the first problem, or None.
+        """
         broken = self.chain.follow(page)
         if broken is not None:
             return f"row {broken.sequence_number} {broken.reason}"
@@ -72,9 +75,9 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that the store knows every winning claim in the current page of the log.
+        """Check that each claim that won a task in the current page of messages is also in the store.
 
-        `known` holds the ids of the stored claims. Return the first problem, or None.
+        `known` holds the ids of the stored claims. Return a description of the first problem, or None.
         """
         for claim_id in self.contested:
             if claim_id not in known:
@@ -102,7 +105,7 @@ class TopicCheck:
         return None
 
     def _expected_message(self, claim: PlacedClaim) -> LiteClaim:
-        """Rebuild the message that a stored claim should have produced."""
+        """Rebuild, from a stored claim, the message that should be in the ordered log for that claim."""
         of = Commitments(bytes.fromhex(claim.secret)).of
         return LiteClaim(
             claim.claim_id,

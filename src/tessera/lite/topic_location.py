@@ -1,7 +1,7 @@
-"""Determine whether a role's topic is in the local log or on a network.
+"""Determine whether a topic (a stream of claim messages) is kept in the store or on Hedera.
 
-A topic's id identifies its log. If only a setting decided, a store that lost the setting would start ordering
-a network topic's claims locally.
+The answer comes from the topic's id, not from `TESSERA_LITE_LOG`. Otherwise, a process started without that
+setting would decide a Hedera topic's claims locally.
 """
 
 from __future__ import annotations
@@ -21,11 +21,10 @@ _NETWORK_NOT_CONFIGURED: Final = (
 
 
 def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: str) -> bool:
-    """Return True if a role's topic is in the local log.
+    """Return True if a topic (a stream of claim messages) is kept in the store, not on Hedera.
 
-    Local topic ids are derived from the workspace's secret, so derive the id and compare it with `topic_id`.
-    That test fails if someone has altered the secret, so also return True if the store holds messages for the
-    topic.
+    A topic is local if its id is the one derived from `role_id` and the workspace's secret key. A topic whose
+    messages are in the store also counts as local, in case that key has been altered.
     """
     workspace: WorkspaceRow = tx.one("workspace_named", workspace_id=workspace_id)
     if topic_id == Commitments(bytes.fromhex(workspace.secret)).topic(role_id):
@@ -35,14 +34,20 @@ def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: s
 
 
 def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
-    """Return the log that holds a topic, or None if the topic is on a network that is not configured."""
+    """Return the log that holds a topic: the store's own log if `topic_is_local`, otherwise `log`.
+
+    Return None if the topic is on Hedera but `log` is not a Hedera log.
+    """
     if topic_is_local:
         return LOCAL
     return None if log.is_local else log
 
 
 def require_log(log: OrderedLog, topic_is_local: bool) -> OrderedLog:
-    """Return the log that holds a topic. Raises `Unavailable` if its network is not configured."""
+    """Return the log that holds a topic: the store's own log if `topic_is_local`, otherwise `log`.
+
+    Raises `Unavailable` if the topic is on Hedera but `log` is not a Hedera log.
+    """
     found = log_for(log, topic_is_local)
     if found is None:
         raise Unavailable(_NETWORK_NOT_CONFIGURED, definite=True)

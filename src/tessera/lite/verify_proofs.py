@@ -31,31 +31,41 @@ log = logging.getLogger("tessera.lite")
 
 
 class PendingProofs(Struct, frozen=True):
-    """A topic's unverified proofs. `start` is the last verified log position, where checking resumes."""
+    """A page of a topic's unverified proofs (the recorded log positions of claims).
+
+    `start` is the last verified log position, where checking resumes.
+    """
 
     proofs: list[PendingProof]
     start: VerifiedPlace | None
 
 
 class ProofsAfter(Struct, frozen=True):
-    """A request for a topic's pending proofs after a sequence number."""
+    """A request for a topic's unverified proofs (the recorded log positions of claims).
+
+    Only proofs with a sequence number greater than `after` are wanted.
+    """
 
     topic_id: str
     after: int
 
 
 class VerifiedProof(Struct, frozen=True):
-    """A claim whose proof matches the log. `consensus_timestamp` is the time that the log gave the claim."""
+    """A task claim whose message was found at the recorded position in the ordered log.
+
+    `consensus_timestamp` is that message's timestamp in the log.
+    """
 
     claim_id: str
     consensus_timestamp: str
 
 
 def verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
-    """Verify all pending proofs, and return how many were confirmed.
+    """Check the unverified proofs (the recorded log positions of claims) against `ordered_log`.
 
-    Each topic's hash chain is checked from its last verified position. Messages that the mirror does not have
-    yet are left for the next run. A proof that does not match is logged and stays pending.
+    Return how many proofs were confirmed. The log's hash chain is checked from the last verified position.
+    Messages that cannot be read yet are left for the next run. A proof that does not match is reported as an
+    error and stays `pending`.
     """
     topics: list[str] = yield ReadStep(_TOPICS, Nothing())
     verified = 0
@@ -130,13 +140,13 @@ def _chain(topic_id: str, start: VerifiedPlace | None) -> Chain:
 
 
 def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[str]:
-    """List the topics that have pending proofs."""
+    """List the ids of the topics with unverified proofs (the recorded log positions of claims)."""
     grants.require_admin(caller)
     return [row.value for row in tx.all("topics_pending")]
 
 
 def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
-    """Return the next page of a topic's pending proofs.
+    """Return the next page of a topic's unverified proofs (the recorded log positions of claims).
 
     The result also says where to resume checking: at the last verified message before that page.
     """

@@ -1,4 +1,8 @@
-"""Verify whole topics: check each hash chain, and compare the winning claims with the stored claims."""
+"""Audit the ordered log of task claims, for `tessera lite verify`.
+
+Each topic (message stream) is read from the start. Its hash chain is checked, and its messages are compared
+with the claims in the store.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,7 @@ class SequenceRange(Struct, frozen=True):
 
 
 class LocatedTopic(Struct, frozen=True):
-    """A role's topic, and whether it is in the local log."""
+    """A topic (a stream of claim messages) and its location: in the store, or on Hedera."""
 
     topic: RoleTopic
     is_local: bool
@@ -49,11 +53,13 @@ class LocatedTopic(Struct, frozen=True):
 def verify_topics(
     topic_id: str | None, log: OrderedLog, progress: ProgressCallback
 ) -> Operation[TopicsVerified]:
-    """Verify the given topic, or the topic of every role, starting from the first message.
+    """Verify one topic (a stream of claim messages), or all topics if `topic_id` is None.
 
-    This replays the messages to recompute the running hashes and find the claim that won each lease. It then
-    compares the results with the stored claims, and reports progress after each page. Local topics are read
-    from the store, not from `log`. Raises `NotFound` if no role uses `topic_id`.
+    Each topic is replayed from its first message, to recompute the hash chain and find which agent claimed
+    each task first. The results are compared with the stored claims, and `progress` is called after each
+    page. Topics kept in the store are read from there, not from `log`.
+
+    Raises `NotFound` if `topic_id` is unknown.
     """
     topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
@@ -124,10 +130,10 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
 
 
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
-    """Check claims whose messages are not in the log, and return `(count, problem)`.
+    """Check stored claims whose recorded positions lie past the last message read from the log.
 
-    If a claim's proof is pending, its message may still arrive. Otherwise the message has been lost. The
-    result is `(len(claims), None)` if all the proofs are pending, and `(0, problem)` if a message is lost.
+    Return `(len(claims), None)` if none of the claims has been verified before, since their messages may
+    still appear. Otherwise a message has been lost, so return `(0, description of the problem)`.
     """
     for claim in claims:
         if claim.proof_status != PENDING:
@@ -138,7 +144,10 @@ def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
 def topics_to_verify(
     tx: Transaction, runtime: Runtime, caller: Caller, request: str | None
 ) -> list[LocatedTopic]:
-    """Return the topics of all roles, or only the given topic, and whether each is local."""
+    """Return the topic (stream of claim messages) with the id `request`, or all topics if None.
+
+    Each result says whether the topic is kept in the store or on Hedera.
+    """
     grants.require_admin(caller)
     topics: list[RoleTopic] = tx.all("topics_of_roles", topic_id=request)
     return [
@@ -154,7 +163,10 @@ def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 
 
 def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
-    """Return the highest sequence number in a topic that any claim refers to, or 0."""
+    """Return the highest message sequence number that the store has recorded for a topic, or 0.
+
+    `request` is the id of the topic (a stream of claim messages).
+    """
     grants.require_admin(caller)
     return tx.one("last_place", topic_id=request).value
 

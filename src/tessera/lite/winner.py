@@ -1,12 +1,12 @@
-"""Determine which claim wins a task. Only the log is used, so every reader reaches the same result.
+"""Determine which agent gets a task, using only the claim messages in the ordered log.
 
-Claims compete if they have the same hashed task id and the same fencing token. A set of competing claims is
-called a contest. In each contest, the valid message with the lowest sequence number wins.
+Every reader of the log therefore reaches the same result. Claims compete if they have the same hashed task id
+and the same fencing token. A set of competing claims is called a contest. In each contest, the valid message
+with the lowest sequence number wins.
 
-Every message in the log names the account that paid its fee. A message is valid only if the role trusts that
-account. The message must also contain a well-formed claim, fit in one chunk, and reach the log within
-`CLAIM_MESSAGE_SECONDS_MAX` of its creation. A claim that misses this deadline can never win, so it can be
-abandoned safely.
+A message is valid only if it comes from a trusted account, holds a well-formed claim and was not split into
+chunks by the Hedera network. It must also reach the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A
+claim that misses this deadline can never win, so it can be abandoned safely.
 
 After a lease expires, the next lease has a higher fencing token, so earlier messages cannot win the task
 again.
@@ -36,7 +36,11 @@ class Won(Struct, frozen=True, gc=False):
 
 
 def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
-    """Return the claim in a row, or None if the row is not a valid claim."""
+    """Decode a log message as an agent's claim on a task.
+
+    Return None if the message is malformed, was split into chunks, reached the log too late to count, or was
+    not sent by a `trusted` account.
+    """
     if row.payer_account_id not in trusted:
         return None
     if row.chunk_info is not None and row.chunk_info.total != 1:
@@ -46,7 +50,7 @@ def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
 
 
 class Winners:
-    """Tracks the winning claim for each pair of task and fencing token in a topic.
+    """Tracks the earliest logged claim for each task and fencing token. That claim wins the task.
 
     Claims can be added in any order and more than once.
     """
@@ -67,8 +71,8 @@ class Winners:
 def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Contest, Won]:
     """Return the winning claims in `rows`, keyed by hashed task id and fencing token.
 
-    The rows may be unordered or repeated. A message can win only if one of the `trusted` accounts paid its
-    fee.
+    The earliest valid claim wins. The rows may be unordered or repeated. Only messages sent by a `trusted`
+    account count.
     """
     tracker = Winners()
     for row in rows:
@@ -81,9 +85,10 @@ def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Cont
 def winner(
     rows: Iterable[TopicMessage], trusted: Collection[str], task: str, fencing_token: int
 ) -> Won | None:
-    """Return the winner among the claims that have this task and fencing token, or None if none is valid.
+    """Return the claim that won `task`: the earliest valid claim with `fencing_token` in `rows`.
 
-    `task` is the hashed task id. `rows` must include the earliest message for this task and token.
+    Return None if there is no such claim. `task` is the hashed task id. `rows` holds messages from the
+    ordered log, and must include the earliest message for this task and token.
     """
     commitment = task.encode()  # rows without this commitment need not be decoded
     return winners((row for row in rows if commitment in row.message), trusted).get((task, fencing_token))

@@ -22,8 +22,8 @@ def open(path: str | Path, *, runtime: Runtime | None = None, external: str | No
     Args:
         path: The catalog directory. It does not have to exist yet.
         runtime: The source of time and randomness. Defaults to the system's.
-        external: The name of an external mailbox in the catalog. Messages to or from it are not recorded in
-            any sent ledger.
+        external: The name of a mailbox in the catalog that belongs to no agent. Messages to or from it are
+            delivered, but not recorded in the sender's history.
 
     Returns:
         A `Mail` object. Close it when done, or use it as a context manager.

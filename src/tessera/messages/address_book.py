@@ -24,7 +24,10 @@ SENT: Final = "sent"
 
 
 class Catalog:
-    """An open catalog directory. Opening does not create the directory."""
+    """The open directory that holds all agents and their mail (the catalog).
+
+    The directory does not have to exist, and the constructor does not create it.
+    """
 
     def __init__(self, path: str | Path, runtime: Runtime) -> None:
         self.path = str(path)
@@ -76,10 +79,9 @@ class Catalog:
         return addresses.resolve(self.book(), wanted, self.path)
 
     def contested(self) -> legacy_identities.Contested:
-        """Return the names that several agents shared before ids were introduced.
+        """Return the names that several agents shared before agents had unique ids.
 
-        Migration gave some of those agents new ids. The result maps each shared `<host>.<identity>` name to
-        the new ids.
+        The result maps each shared `<host>.<identity>` name to the ids that migration gave to those agents.
         """
         return legacy_identities.read(self.root)
 

@@ -1,4 +1,4 @@
-"""The agents of a catalog. Each is declared by an `agent.json` file in its own directory."""
+"""Read the agents that can exchange mail. Each has a directory with an `agent.json` file."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def bus_address(self) -> str | None:
-        """The full `HOST.ADDRESS`, or None if the agent is retired."""
+        """The agent's address including its host, such as `dev3.builder`, or None if it is retired."""
         return None if self.retired else f"{self.host}.{self.local_address}"
 
     @property
@@ -81,13 +81,16 @@ class Subject:
 
     @property
     def place(self) -> str:
-        """The path of the agent's directory, relative to the catalog."""
+        """The path of the agent's directory, relative to the mail system's root directory."""
         return f"{AGENTS}/{self.host_folder}/{self.folder}"
 
 
 @dataclass(slots=True)
 class Book:
-    """A snapshot of a catalog's agents, with an error message for each unreadable declaration."""
+    """An address book: a snapshot of all agents that can exchange mail.
+
+    `faults` has an error message for each agent whose directory or `agent.json` could not be read.
+    """
 
     subjects: list[Subject] = field(default_factory=list)
     faults: list[str] = field(default_factory=list)
@@ -110,7 +113,10 @@ def declaration(agent: Agent) -> bytes:
 
 
 def read_book(root: Directory) -> Book:
-    """Read all agents of a catalog. Invalid declarations are reported in `Book.faults` and skipped."""
+    """Read the `agent.json` file of every agent under `root`, and return the address book.
+
+    An unreadable or invalid file is skipped, and its error is added to `Book.faults`.
+    """
     book = Book()
     for host_folder, folder, opened in _agent_directories(root, book):
         with opened:

@@ -119,7 +119,7 @@ def split(bus_address: str) -> tuple[str, str]:
 
 @contextmanager
 def _locked(catalog: Catalog) -> Iterator[tuple[Directory, Book]]:
-    """Lock the catalog exclusively and yield its directory and agents."""
+    """Context manager that locks the mail directory, and yields that directory and its agents."""
     try:
         root = catalog.make()
         with file_lock.exclusive(root, catalog.runtime):

@@ -24,7 +24,7 @@ class PendingStuck(TesseraError):
 
 
 class IncompleteCoverage(TesseraError):
-    """The sent ledger is missing or incomplete, so an exact count is not available."""
+    """Sent messages cannot be counted exactly, because the agent's history is missing or incomplete."""
 
     code, status, title, definite = "incomplete_coverage", 409, "Incomplete coverage", True
 

@@ -1,7 +1,7 @@
-"""The external eval mailbox, an inbox in the catalog that belongs to no agent.
+"""The external mailbox: an inbox that belongs to no agent, for a program that evaluates agents.
 
-`TESSERA_EVAL_REQUESTER` sets its name. Messages to or from it are delivered normally but are not recorded in
-any sent ledger, so evaluating a swarm does not alter the swarm's history.
+`TESSERA_EVAL_REQUESTER` sets its name. Messages to or from it are delivered normally, but are not recorded in
+the sender's history of sent messages. An evaluation therefore does not alter that history.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ from tessera.messages.sending import Draft
 
 
 def is_mailbox_name(name: str) -> bool:
-    """Return True if `name` is a single path component that the catalog does not reserve."""
+    """Return True if `name` is a valid directory name for a mailbox that belongs to no agent.
+
+    The name must be a single path component other than `agents`.
+    """
     return naming.is_component(name) and name != AGENTS
 
 
 def open_boxes(catalog: Catalog, name: str) -> Boxes:
-    """Open the mailbox's inbox and, if present, its archive.
+    """Open the inbox and any archive of `name`, an external mailbox (one that belongs to no agent).
 
     Raises `NotFound` if the inbox is missing. It is never created implicitly.
     """
@@ -44,12 +47,12 @@ def open_boxes(catalog: Catalog, name: str) -> Boxes:
 
 
 def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draft) -> str:
-    """Deliver a message to or from the external mailbox, and return the message's filename.
+    """Deliver a message to or from the external mailbox (an inbox that belongs to no agent).
 
-    Pass the external mailbox's name as `sender` or as `to`.
+    Pass that mailbox's name as `sender` or as `to`. Returns the message's filename.
 
-    Raises `InvalidRequest` if the draft has an idempotency key, because keys are stored in a sent ledger and
-    these messages are not recorded in any ledger. May also raise `NotFound` or `Unavailable`.
+    The message is not recorded in the sender's history, so duplicates cannot be detected. A draft with an
+    idempotency key therefore raises `InvalidRequest`. May also raise `NotFound` or `Unavailable`.
     """
     draft.validate()
     if draft.idempotency_key is not None:

@@ -1,7 +1,7 @@
-"""JSON output types for messages and for *coverage*.
+"""JSON output types for sent and received messages.
 
-Coverage says how complete an agent's list of sent messages is. In these types, an absent field is distinct
-from a null field.
+The `Coverage` types say how complete an agent's list of sent messages is. A field set to `UNSET` is omitted
+from the JSON, whereas None is written as null.
 """
 
 from __future__ import annotations
@@ -12,13 +12,11 @@ from msgspec import UNSET, Struct, UnsetType
 
 
 class Unavailable(Struct, frozen=True, tag_field="_tag", tag="unavailable"):
-    """Says that nothing is known about an agent's sent messages, because the agent keeps no record of
-    them.
-    """
+    """Marks a list of sent messages as unknown, because the agent has no sent-message ledger."""
 
 
 class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
-    """Says that the list of sent messages is complete from the time `since` onward.
+    """Marks a list of sent messages as complete from the time `since` onward.
 
     `since` is a Unix time in milliseconds.
     """
@@ -27,9 +25,9 @@ class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
 
 
 class Partial(Struct, frozen=True, tag_field="_tag", tag="partial"):
-    """Says that the list of sent messages is complete from `since` onward, except for unfinished sends.
+    """Marks a list of sent messages as possibly incomplete, because a send has not finished.
 
-    `pending` is the number of unfinished sends.
+    `pending` is the number of unfinished sends. All other messages from the time `since` onward are listed.
     """
 
     since: int

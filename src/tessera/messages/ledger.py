@@ -1,11 +1,11 @@
-"""Strict, validating access to the files in an agent's `resources/sent` directory.
+"""Read and validate an agent's sent-message ledger: the files in its `resources/sent` directory.
 
-- `index.json`: the index, with the ledger's start time, row count and newest commit node
+- `index.json`: the ledger's start time, its message count and the newest entry of its hash chain
 - `active.json`: a pointer to the one message that is being sent
 - `pending/`: the record of the message that is being sent
-- `messages/`: rows, which are the records of sent messages
-- `commits/`: nodes of a hash chain, each linking a row to the previous node
-- `keys/`: receipts, each mapping an idempotency key to a row
+- `messages/`: the records of sent messages (called rows)
+- `commits/`: the hash chain's entries (called nodes), each linking a row to the previous entry
+- `keys/`: one file per idempotency key (called a receipt), mapping the key to a row
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ SUFFIX: Final = ".json"
 
 @dataclass(frozen=True, slots=True)
 class Intent:
-    """The files of an unfinished send: the `active.json` pointer and the pending record.
+    """The two files that describe a message while it is being sent. Either may be absent.
 
-    Either may be absent.
+    `record` is the message itself, from the `pending/` directory. `active` is the content of `active.json`,
+    which holds that message's filename and hash.
     """
 
     active: Active | None = None
@@ -45,13 +46,20 @@ class Intent:
         return self.active is not None or self.record is not None
 
     def require_consistent(self) -> None:
-        """Raise `LedgerDamaged` if `active.json` and the pending record both exist but do not match."""
+        """Check that the two files of an unfinished send describe the same message.
+
+        Raises `LedgerDamaged` if the filename or hash in `active` differs from that of `record`. Does nothing
+        if either is None.
+        """
         if self.active is not None and self.record is not None and self.active != as_active(self.record):
             raise LedgerDamaged("active.json does not match the pending message")
 
 
 class Ledger:
-    """A sender's ledger. Subdirectories of `sent` are opened lazily and created only by writers."""
+    """An agent's sent-message ledger: the files that record each message it has sent.
+
+    Subdirectories of `sent` are opened lazily and created only by writers.
+    """
 
     def __init__(self, sent: Directory) -> None:
         self.sent = sent
@@ -80,7 +88,7 @@ class Ledger:
         return self._open[name]
 
     def made(self, name: str) -> Directory:
-        """Return a subdirectory that is already open. Call `make` first."""
+        """Return the subdirectory `name`, which an earlier call to `make` has created and opened."""
         return self._open[name]
 
     def index(self) -> Index | None:
@@ -131,7 +139,10 @@ class Ledger:
         return row
 
     def node(self, name: str) -> Node | None:
-        """Return the commit node with this digest, or None. Raises `LedgerDamaged` or `OSError`."""
+        """Return the hash chain entry whose digest is `name`, or None if it does not exist.
+
+        Raises `LedgerDamaged` or `OSError`.
+        """
         node = self._parsed(COMMITS, name + SUFFIX, Node, "ledger commit")
         if node is not None and ledger_documents.digest(node) != name:
             raise LedgerDamaged(f"a ledger commit does not match its file name: {name}{SUFFIX}")
@@ -160,7 +171,7 @@ class Ledger:
         return [_stem(name, label) for name in self.names(directory)]
 
     def tip(self, index: Index) -> tuple[Node, Record] | None:
-        """Return the newest commit node and its message record, or None if the ledger is empty.
+        """Return the newest hash chain entry and its message record, or None if the ledger is empty.
 
         Both are validated, in constant time. Raises `LedgerDamaged` or `OSError`.
         """
@@ -174,9 +185,9 @@ class Ledger:
         return node, self.committed_row(node)
 
     def committed_row(self, node: Node) -> Record:
-        """Return the message record that a commit node refers to.
+        """Return the sent message that `node`, an entry in the ledger's hash chain, refers to.
 
-        Raises `LedgerDamaged` if the record is missing or does not match the digest in the node.
+        Raises `LedgerDamaged` if the message's record is missing or does not match the digest in `node`.
         """
         row = self.row(node.filename)
         if row is None:
@@ -200,10 +211,10 @@ def _stem(name: str, label: str) -> str:
 
 
 def require_newest(record: Record, newest: Record | None) -> None:
-    """Raise `LedgerDamaged` unless `record` equals `newest`, the last committed message.
+    """Raise `LedgerDamaged` unless `record` equals `newest`, the most recently sent message.
 
-    Call this for a committed record that is still in `pending/` after `active.json` was deleted. Every send
-    first cleans up after the previous one, so only the last message can be in that state.
+    Call this for a message that was sent but whose working copy is still in `pending/`. Every send first
+    cleans up after the previous one, so only the newest message can have such a leftover.
     """
     if newest is None or newest.filename != record.filename:
         raise LedgerDamaged(f"active.json is missing for the committed message: {record.filename}")
@@ -219,7 +230,7 @@ def as_active(record: Record) -> Active:
 
 
 def next_node(index: Index, record: Record) -> Node:
-    """Build the commit node that appends a record to the ledger's hash chain."""
+    """Build the entry that appends `record` to the hash chain of sent messages."""
     return Node(1, index.count + 1, index.tip, record.filename, ledger_documents.digest(record))
 
 

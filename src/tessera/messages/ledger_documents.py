@@ -1,4 +1,4 @@
-"""The sent ledger's document types, with their canonical encoding, digests and strict parser.
+"""The JSON file formats of the sent-message ledger, with their digests and a strict parser.
 
 The canonical encoding is compact JSON in declared key order, as raw UTF-8 without a trailing newline. A
 digest is the SHA-256 of a value's canonical encoding, so reordering the keys in a file does not change it.
@@ -30,9 +30,10 @@ class Document(Struct, frozen=True, forbid_unknown_fields=True, gc=False):
 
 
 class Index(Document, frozen=True):
-    """The contents of `index.json`: a ledger's start time, message count and newest commit node.
+    """The contents of `index.json`, which summarizes an agent's sent-message ledger.
 
-    `since` is the start time in milliseconds, and `tip` is the digest of the newest commit node.
+    `since` is the ledger's start time in milliseconds, and `count` is the number of messages. `tip` is the
+    digest of the newest entry in the ledger's hash chain.
     """
 
     version: int
@@ -41,7 +42,10 @@ class Index(Document, frozen=True):
     tip: str | None
 
     def fault(self) -> str | None:
-        """Validate the version and integer ranges. `tip` must be None if and only if `count` is 0."""
+        """Return a description of the first invalid field, or None if all are valid.
+
+        `tip` must be None if and only if `count` is 0.
+        """
         if self.version != 1:
             return f"unsupported ledger index version {self.version}"
         if (self.count == 0) != (self.tip is None):
@@ -59,7 +63,7 @@ class Active(Document, frozen=True, rename={"record_digest": "recordDigest"}):
     record_digest: str
 
     def fault(self) -> str | None:
-        """Validate the version, filename and digest."""
+        """Return a description of the first invalid field, or None if all are valid."""
         if self.version != 1:
             return f"unsupported in-flight message version {self.version}"
         if not naming.is_filename(self.filename):
@@ -80,7 +84,7 @@ class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
     row_digest: str
 
     def fault(self) -> str | None:
-        """Validate the version, filename, digests and ordinal."""
+        """Return a description of the first invalid field, or None if all are valid."""
         if self.version != 1:
             return f"unsupported ledger commit version {self.version}"
         if not naming.is_filename(self.filename):
@@ -107,7 +111,7 @@ class Receipt(Document, frozen=True, rename={"record_digest": "recordDigest"}):
     record_digest: str
 
     def fault(self) -> str | None:
-        """Validate the version, filename and digest."""
+        """Return a description of the first invalid field, or None if all are valid."""
         if self.version != 1:
             return f"unsupported idempotency key file version {self.version}"
         if not naming.is_filename(self.filename):
@@ -143,7 +147,11 @@ class Record(Document, frozen=True, rename=_RECORD_NAMES):
     to_kind: str | UnsetType | None = UNSET
 
     def fault(self) -> str | None:
-        """Validate the version, filename and timestamp, and the fields that version 2 added."""
+        """Return a description of the first invalid field, or None if all are valid.
+
+        Records in format version 2 need `from_kind` and `to_kind`. Version 1 must have no kind or address
+        fields.
+        """
         kinds = (self.from_kind, self.to_kind)
         if self.version not in (1, 2):
             return f"unsupported sent record version {self.version}"

@@ -43,14 +43,14 @@ class Collision(
 
 
 class Collisions(Struct, frozen=True, forbid_unknown_fields=True):
-    """The contents of `legacy-id-collisions.json`."""
+    """The contents of `legacy-id-collisions.json`: old names that several agents once shared."""
 
     schema: Literal["st2.catalog-legacy-id-collisions.v1"]
     entries: list[Collision]
 
 
 class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
-    """An agent that was assigned a new id in place of its legacy identity."""
+    """An agent that got a new id, because another agent kept their shared `<host>.<identity>` name."""
 
     legacy_bus_identity: str
     kept_by_agent_id: str
@@ -62,7 +62,7 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
 
 
 class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
-    """The contents of `agent-id-migration.json`. Like `Collisions`, it lists names that agents shared."""
+    """The contents of `agent-id-migration.json`: agents that got a new id in place of a shared name."""
 
     schema: Literal["st2.agent-id-migration.v1"]
     migrated_at_ms: int
@@ -87,11 +87,11 @@ class Party:
 
 
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
-    """Work out which agent `value` refers to. `value` is the sender or recipient in a message record.
+    """Work out which agent is meant by `value`, the sender or recipient in a message record.
 
-    If several agents once shared that name, the result is the agent with the id `owner`. Pass `owner` if you
-    know the agent from where the record is stored: for example, every record in an agent's sent ledger was
-    sent by that agent. Otherwise pass None.
+    In a version 1 record, `value` may be an old name that several agents shared (see `contested`). The result
+    is then the agent with the id `owner`, or an unknown agent if `owner` is None. Pass `owner` when the agent
+    is already known, as for the sender of a record in an agent's own sent-message ledger.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:
@@ -136,7 +136,10 @@ def read(root: Directory) -> Contested:
 
 
 def encode(contested: Contested) -> bytes:
-    """Encode the shared names and their replacement ids as the contents of `legacy-id-collisions.json`."""
+    """Encode `contested` as the contents of `legacy-id-collisions.json`.
+
+    `contested` maps each old name that several agents shared to the new ids assigned in its place.
+    """
     entries = [Collision(legacy, legacy, sorted(assigned)) for legacy, assigned in sorted(contested.items())]
     return msgspec.json.encode(Collisions(COLLISIONS_SCHEMA, entries))
 

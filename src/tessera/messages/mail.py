@@ -52,7 +52,7 @@ class Message:
 
 
 class Mail:
-    """Crash-safe mail between the agents of a catalog.
+    """Crash-safe mail between agents, stored as files under one directory (the catalog).
 
     Methods select an agent by address (`str`) or by id (`AgentId`). Any method may raise `NotFound` or
     `AmbiguousAgent` if a name does not match exactly one agent, `LedgerDamaged` if files on disk are damaged,
@@ -66,13 +66,13 @@ class Mail:
     def __init__(
         self, path: str | Path, *, runtime: Runtime | None = None, external: str | None = None
     ) -> None:
-        """Open a catalog without creating anything on disk.
+        """Open the directory that holds the agents and their mail, without creating anything.
 
         Args:
-            path: The catalog directory. It does not have to exist yet.
+            path: The directory to open. It does not have to exist yet.
             runtime: The source of time and randomness. Defaults to the system's.
-            external: The name of an external mailbox in the catalog. Messages to or from it are not recorded
-                in any sent ledger.
+            external: The name of a mailbox in `path` that belongs to no agent. Messages to or from it are
+                delivered, but not recorded in the sender's history.
         """
         self.catalog = Catalog(path, runtime or real_runtime())
         self._external = external or None
@@ -98,10 +98,10 @@ class Mail:
         tags: Sequence[str] = (),
         idempotency_key: str | None = None,
     ) -> str:
-        """Deliver a message and record it in the sender's ledger.
+        """Deliver a message and record it in the sender's history of sent messages.
 
         If a send is interrupted, repeating it completes the original message instead of sending a second one.
-        Without an idempotency key, that holds only while the original is still pending.
+        Once the original is complete, only an idempotency key prevents a duplicate.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -173,8 +173,8 @@ class Mail:
             wanted: The agent's address or `AgentId`.
             include_body: Include each message's body.
             since: Only messages sent strictly after this Unix time in milliseconds.
-            to: Only messages to this recipient id, such as `mail.find(address).agent.id`. An address matches
-                nothing.
+            to: Only messages to the recipient with this id. It must be an id, not an address: look it up with
+                `mail.find(address).agent.id`.
 
         Returns:
             The messages, and a `coverage` value that shows how complete the list is.
@@ -277,7 +277,7 @@ class Mail:
         return threads.gather(self.catalog, filename)
 
     def verify(self, wanted: str | None = None) -> Iterator[verify.AgentReport]:
-        """Verify sent ledgers. Damage is described in the reports instead of being raised.
+        """Check the agents' histories of sent messages. Damage is reported, not raised.
 
         Args:
             wanted: The address or `AgentId` of the agent to verify. Defaults to all agents.
@@ -289,7 +289,7 @@ class Mail:
         return verify.verify(self.catalog, subjects)
 
     def stuck(self, sender: str) -> abandon.AbandonedMessage:
-        """Return the sender's interrupted message without changing anything. This is a dry run of `abandon`.
+        """Return the message whose interrupted send `abandon` would give up on, changing nothing.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -298,8 +298,9 @@ class Mail:
             The message, and whether its recipient received it.
 
         Raises:
-            NotFound: No message is in flight.
-            InvalidState: The message was delivered, and the next send will complete it.
+            NotFound: The sender has no unfinished send.
+            InvalidState: The message is already in the sender's history, so it cannot be abandoned. The
+                sender's next send will clean up after it.
         """
         return abandon.abandon(self.catalog, self.catalog.find(sender), dry_run=True)
 
@@ -316,8 +317,9 @@ class Mail:
             The abandoned message, and whether its recipient received it.
 
         Raises:
-            NotFound: No message is in flight.
-            InvalidState: The message was delivered, and the next send will complete it.
+            NotFound: The sender has no unfinished send.
+            InvalidState: The message is already in the sender's history, so it cannot be abandoned. The
+                sender's next send will clean up after it.
         """
         return abandon.abandon(self.catalog, self.catalog.find(sender))
 
@@ -342,7 +344,7 @@ class Mail:
         return self.catalog.find(wanted)
 
     def shown(self, wanted: str) -> str:
-        """Return the display name of an agent or the external mailbox.
+        """Return the display name of an agent, or of the `external` mailbox given to the constructor.
 
         Args:
             wanted: An address, an `AgentId` or the external mailbox's name.
@@ -354,10 +356,11 @@ class Mail:
         return endpoint.agent.shown if isinstance(endpoint, Subject) else endpoint
 
     def add_agent(self, bus_address: str, *, name: str | None = None, id: str | None = None) -> Subject:
-        """Add an agent, creating the catalog if necessary.
+        """Add an agent with an empty inbox, creating the mail directory if necessary.
 
         Args:
-            bus_address: The agent's `HOST.ADDRESS`. A moved or retired agent's address can be reused.
+            bus_address: The agent's address including its host, such as `dev3.builder`. A moved or retired
+                agent's address can be reused.
             name: A display name. It is not used for routing.
             id: The agent's permanent id. Defaults to a new UUIDv7.
 
@@ -418,7 +421,11 @@ class Mail:
         return eval_mailbox.send(self.catalog, sender, to, draft)
 
     def _endpoint(self, book: Book, wanted: str) -> Endpoint:
-        """Resolve a name to an agent, falling back to the external mailbox only if no agent matches."""
+        """Return the agent with the address or id `wanted`.
+
+        If no agent matches and `wanted` is the `external` mailbox name given to the constructor, return that
+        name.
+        """
         try:
             return addresses.resolve(book, wanted, self.catalog.path)
         except NotFound:

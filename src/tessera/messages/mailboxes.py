@@ -112,7 +112,7 @@ class Boxes:
         """Return the filenames in the inbox or archive, oldest first.
 
         The inbox listing omits archived messages, even if restoring a backup has put a copy back in the
-        inbox. Raises `LedgerDamaged` or `OSError`.
+        inbox. Raises `LedgerDamaged` if a filename is not valid UTF-8, and may raise `OSError`.
         """
         box = self.archive if archive else self.inbox
         names = [] if box is None else [name for name in box.names() if naming.is_filename(name)]

@@ -63,7 +63,7 @@ def is_address(text: str) -> bool:
 
 
 def is_component(text: str) -> bool:
-    """Return True if `text` is safe to use as a single path component in the catalog."""
+    """Return True if `text` is safe to use as the name of a single file or directory."""
     return _COMPONENT.fullmatch(text) is not None and ".." not in text and text[-1] != "."
 
 

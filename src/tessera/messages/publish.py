@@ -1,4 +1,4 @@
-"""The idempotent steps that publish a message.
+"""The idempotent steps that deliver a message and record it in the sender's ledger.
 
 Order matters. A message's content is durable before the recipient can see it, and it counts as sent only
 after delivery. If the process crashes at any point, the next send resumes from the files on disk with the
@@ -50,12 +50,12 @@ class Publication:
 
 
 def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
-    """Return the ledger's index, creating `index.json` if it is missing (step 1 of a send).
+    """Return the index of a sent-message ledger, creating `index.json` if it is missing.
 
     A new index records the current time. The ledger lists every message sent from then on.
 
-    Raises `LedgerDamaged` if the ledger has message files but no index, or if the newest commit node or its
-    message is damaged. May raise `OSError`.
+    Raises `LedgerDamaged` if the ledger has message files but no index, or if the files of its newest message
+    are damaged. May raise `OSError`.
     """
     ledger.make()
     index = ledger.index()
@@ -70,7 +70,7 @@ def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
 
 
 def reserve(publication: Publication) -> None:
-    """Write the message's record to `pending/<digest>.json` (step 4 of a send).
+    """Begin a send by saving the message as `pending/<digest>.json` in the sender's ledger.
 
     From here on, the message's content cannot change.
     """
@@ -84,7 +84,7 @@ def reserve(publication: Publication) -> None:
 
 
 def activate(publication: Publication) -> None:
-    """Write `active.json`, which marks this message as the only one being sent (step 5 of a send)."""
+    """Write `active.json`, which marks this message as the only one that its sender is sending."""
     _ensure_file(
         publication.ledger.sent,
         ACTIVE,
@@ -94,7 +94,7 @@ def activate(publication: Publication) -> None:
 
 
 def deliver(publication: Publication) -> None:
-    """Write the message to the recipient's inbox, unless it was already archived (step 6 of a send)."""
+    """Write the message to the recipient's inbox, unless the recipient already has the message."""
     if publication.recipient is not None:
         publication.recipient.deliver(
             publication.record.filename, publication.record.rendered_message.encode()
@@ -102,7 +102,7 @@ def deliver(publication: Publication) -> None:
 
 
 def record_row(publication: Publication) -> None:
-    """Write a copy of the pending record to the sender's `messages` directory (step 7 of a send)."""
+    """Save the delivered message in `messages/`, the sender's directory of sent messages."""
     directory = publication.ledger.made(MESSAGES)
     _ensure_file(
         directory,
@@ -113,9 +113,9 @@ def record_row(publication: Publication) -> None:
 
 
 def link_node(publication: Publication) -> None:
-    """Add the message to the ledger's chain of sent messages (step 8 of a send).
+    """Write the message's entry in the sender's hash chain of sent messages.
 
-    This writes a commit node, a file that points to the message and to the previous node.
+    The entry is a file in `commits/` that points to the message and to the previous entry.
     """
     node = next_node(publication.index, publication.record)
     _ensure_file(
@@ -127,7 +127,7 @@ def link_node(publication: Publication) -> None:
 
 
 def commit_head(publication: Publication) -> None:
-    """Update `index.json` to point to the new commit node (step 9 of a send).
+    """Commit the send by making `index.json` point to the message's entry in the hash chain.
 
     From here on, the message counts as sent.
     """
@@ -139,7 +139,7 @@ def commit_head(publication: Publication) -> None:
 
 
 def publish_receipt(publication: Publication) -> None:
-    """If the message has an idempotency key, record which message used it (step 9 of a send)."""
+    """If the message has an idempotency key, write the file that maps the key to the message."""
     if publication.record.idempotency_key is not None:
         name = receipt_name(publication.record) + SUFFIX
         receipt = as_receipt(publication.record)
@@ -152,15 +152,14 @@ def publish_receipt(publication: Publication) -> None:
 
 
 def clear_pending(publication: Publication) -> None:
-    """Remove the message's record from the `pending` directory (step 10 of a send)."""
+    """Remove the sent message's working copy from the sender's `pending/` directory."""
     publication.ledger.made(PENDING).remove(ledger_documents.digest(publication.record) + SUFFIX)
 
 
 def clear_active(publication: Publication) -> None:
-    """Remove `active.json` (step 10 of a send).
+    """Finish a send by removing `active.json`, the file that marks the send as in progress.
 
-    This removal and the removal of the pending record are both synced, so that neither file can reappear
-    during the next send.
+    The removal is synced to disk, so that the file cannot reappear during the next send.
     """
     publication.ledger.sent.remove(ACTIVE)
 
@@ -179,7 +178,7 @@ STEPS: Final[dict[str | None, tuple[Callable[[Publication], None], str]]] = {
 
 
 def run_steps(publication: Publication, runtime: Runtime, state: str | None = NEW) -> None:
-    """Run the remaining publication steps, starting from `state`.
+    """Run the steps that remain to deliver a message and record it as sent, starting at `state`.
 
     Raises `LedgerDamaged`, `MessageCollision` or `OSError`. Completed steps stay on disk, and the next send
     resumes from them.

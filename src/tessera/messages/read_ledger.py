@@ -1,7 +1,7 @@
-"""Reading and validating a complete sent ledger.
+"""Read an agent's history of sent messages, validating every file in its sent-message ledger.
 
-A read never writes. It returns the sent messages and how complete that list is. It raises `LedgerDamaged` if
-any file is missing, unexpected, substituted, corrupt or unreadable.
+A read never writes. It raises `LedgerDamaged` if any file is missing, unexpected, substituted, corrupt or
+unreadable.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ class History:
 
 @dataclass(slots=True)
 class Chain:
-    """The committed messages, found by following the ledger's hash chain from its newest node.
+    """The sent messages, found by following the ledger's hash chain back from its newest entry.
 
     `rows` holds the message records, keyed by filename and newest first. `nodes` holds the digests of the
-    commit nodes.
+    chain's entries.
     """
 
     rows: dict[str, Record] = field(default_factory=dict)
@@ -141,7 +141,10 @@ def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
 
 
 def _check_intent(intent: Intent, chain: Chain) -> None:
-    """Check that `active.json` refers either to the newest committed message or to a pending message."""
+    """Check that the message marked as being sent (`intent.active`), if any, really exists.
+
+    It must be either the newest message in `chain`, or an unsent message with a file in `pending/`.
+    """
     active = intent.active
     if active is None:
         return
@@ -161,7 +164,10 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
 
 
 def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> None:
-    """Check that every file in `messages` and `commits` belongs to the hash chain or the unfinished send."""
+    """Check that the ledger's `messages/` and `commits/` directories contain no stray files.
+
+    Each file must belong to a sent message in `chain`, or to the unfinished send that `intent` describes.
+    """
     explained = chain.nodes
     for filename in ledger.stems(MESSAGES, "sent record"):
         if filename in chain.rows:

@@ -19,7 +19,7 @@ Recipients = Callable[[Record], AbstractContextManager[Boxes]]
 def recover(
     ledger: Ledger, index: Index, recipients: Recipients, owner: str, runtime: Runtime
 ) -> tuple[Index, Record | None]:
-    """Complete the sender's interrupted send, if there is one. This is step 2 of every send.
+    """Complete the sender's interrupted send, if there is one. Every new send calls this first.
 
     Returns the updated index and the record of the interrupted message. The record is None if no send was
     interrupted. A caller that is retrying the same message can take the original filename from the record.
@@ -76,10 +76,10 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
 
 
 def _sweep(ledger: Ledger, owner: str, *, everywhere: bool) -> None:
-    """Remove temporary files left by crashed processes.
+    """Remove the temporary files that crashed processes left in the sender's ledger.
 
-    The large `messages`, `commits` and `keys` directories are scanned only if `everywhere` is set. They can
-    contain leftovers only while a send is unfinished.
+    The large `messages/`, `commits/` and `keys/` directories are scanned only if `everywhere` is set. Set it
+    after an interrupted send, the only case in which those directories can contain temporary files.
     """
     ledger.sent.sweep(owner)
     for name in (PENDING, MESSAGES, COMMITS, KEYS) if everywhere else (PENDING,):

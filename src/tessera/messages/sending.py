@@ -104,9 +104,10 @@ def _require_current(subject: Subject) -> None:
 
 @contextmanager
 def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tuple[Sender, Record | None]]:
-    """Lock the sender's ledger, create its index if needed, and complete any interrupted send.
+    """Lock the sender's sent-message ledger and prepare it for a new message.
 
-    These are steps 1 and 2 of a send. Yields the `Sender`, and the interrupted message's record or None.
+    This context manager creates the ledger's index if needed, and completes any interrupted send. It yields
+    the `Sender`, and the interrupted message's record or None.
     """
     with (
         catalog.directory(sender, catalog.temps_of(sender)) as home,
@@ -160,7 +161,7 @@ def recipient_of(record: Record, book: Book, contested: legacy_identities.Contes
 
 
 def stuck(record: Record, reason: str) -> PendingStuck:
-    """Build the `PendingStuck` error for an interrupted message, including how to resolve it."""
+    """Build the error for an interrupted send that cannot be finished, with advice on fixing it."""
     return PendingStuck(
         f"an interrupted message {record.filename} to {record.to!r} cannot be finished: {reason}. "
         "Restore its recipient, or abandon it with `tessera message abandon`"
@@ -168,7 +169,7 @@ def stuck(record: Record, reason: str) -> PendingStuck:
 
 
 def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
-    """Build a message's record, with its sender, recipient, filename and rendered text (step 3 of a send).
+    """Build a message's record, with its sender, recipient, filename and rendered text.
 
     The fields are parsed back from the rendered text so that they match what the recipient reads.
     """
@@ -207,7 +208,8 @@ def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
 def _unused_filename(locked: Sender, boxes: Boxes) -> str:
     """Generate a filename that neither the sender nor the recipient has used.
 
-    The timestamp is never earlier than the ledger's start time, even if the clock was set back.
+    The filename's timestamp is never earlier than the start of the sender's recorded history, even if the
+    clock was set back.
     """
     runtime = locked.catalog.runtime
     for _ in range(limits.MESSAGE_NAMES_MAX):

@@ -16,10 +16,10 @@ from tessera.messages.ledger_documents import Record
 
 
 class AgentReport(Struct, frozen=True):
-    """The verification result for one agent.
+    """The result of checking one agent's history of sent messages for damage.
 
-    If the agent has an interrupted send, `coverage` is partial. That is not an error: the agent completes the
-    interrupted send before it sends its next message.
+    `coverage` says how complete the history is, and is `partial` after an interrupted send. That is not an
+    error: the agent completes the interrupted send before it sends its next message.
     """
 
     id: str
@@ -31,7 +31,7 @@ class AgentReport(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True):
-    """The verification result for a catalog, as printed by `verify --json`."""
+    """The result of checking all agents' sent messages, as printed by `verify --json`."""
 
     ok: bool
     agents: list[AgentReport]

@@ -1,4 +1,4 @@
-"""Delivery of wakes: prompts that start a running agent's next turn.
+"""Deliver wakes (wake-up prompts), which start a running agent's next turn.
 
 Wakes are stored durably, written to each agent one at a time, and tracked until they are acknowledged. Use
 `CoordinationEngineAdapter` to send one, or `Client` for the full protocol. Both need a running `tessera wake

@@ -1,6 +1,6 @@
-"""File-based acknowledgements, for sandboxed agents that cannot open a socket.
+"""Acknowledge wake-up prompts through files, for sandboxed agents that cannot open a socket.
 
-The agent creates a file named after the wake's id in its repository's `.tessera/acks/` directory.
+The agent creates a file named after the prompt's id in its repository's `.tessera/acks/` directory.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ _NAME = re.compile(r"^m_[0-9a-f]{16}$")
 
 
 def found(repository: Path) -> list[str]:
-    """Return the ids of the wakes acknowledged by file. Symlinks and other users' files are ignored."""
+    """Return the wake-up prompt ids that have an acknowledgement file in `.tessera/acks/`.
+
+    Symlinks and other users' files are ignored.
+    """
     directory = repository / DIRECTORY
     try:
         if not stat.S_ISDIR(directory.lstat().st_mode):
@@ -37,7 +40,7 @@ def _is_ack_file(entry: os.DirEntry[str]) -> bool:
 
 
 def leave(repository: Path, message_id: str) -> Path:
-    """Create the acknowledgement file for a wake and return its path."""
+    """Create the file that acknowledges receipt of a wake-up prompt, and return its path."""
     directory = repository / DIRECTORY
     directory.mkdir(parents=True, exist_ok=True)
     path = directory / message_id

@@ -1,4 +1,4 @@
-"""A wake client for coordination engines: external systems that direct the work of agents."""
+"""A client with which an external orchestrator ("coordination engine") sends prompts to agents."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ CLIENT_ID = "coordination-engine"
 
 
 class WakeRequest(Struct, frozen=True):
-    """A request to wake the agent working in a repository.
+    """A request to send a wake-up prompt to the agent working in a repository.
 
     Attributes:
-        target_repo: The repository's name in gita's registry.
+        target_repo: The repository's name in `gita`, a command-line tool that manages git repositories.
         prompt: The text to deliver, up to 8 KiB of UTF-8.
         lease_id: The caller's lease id, used as the idempotency key.
-        trigger_id: The id of the event that caused the wake, stored as the correlation id.
-        endpoint_id: The endpoint to use. Required if the repository has several live endpoints.
-        metadata: JSON to store with the wake. `lease_id` and `trigger_id` are added to it, and the total is
+        trigger_id: The id of the event that caused the prompt, stored as the correlation id.
+        endpoint_id: The registered agent session to deliver to. Required if the repository has several.
+        metadata: JSON to store with the prompt. `lease_id` and `trigger_id` are added to it, and the total is
             limited to 4 KiB.
     """
 
@@ -34,15 +34,16 @@ class WakeRequest(Struct, frozen=True):
 
 
 class WakeReceipt(Struct, frozen=True):
-    """Confirmation that a wake is durably stored. It does not prove that the agent has read it.
+    """Confirmation that a wake-up prompt is durably stored. The agent may not have read it yet.
 
     Attributes:
-        message_id: The wake's id.
-        endpoint_id: The endpoint that the wake is assigned to.
-        state: `pending`, `awaiting_ack`, `injected`, `acknowledged` or `failed`.
-        deduplicated: True if the request repeated an earlier one, so no new wake was created.
-        rebound: True if this request moved the wake from an ended endpoint to a live one.
-        deferred_reason: Why a repeated wake is still waiting, such as `endpoint_detached`.
+        message_id: The prompt's id.
+        endpoint_id: The registered agent session that the prompt is assigned to.
+        state: `pending` (not delivered yet), `awaiting_ack` (delivered, not yet confirmed), `injected`
+            (delivered, no confirmation expected), `acknowledged` or `failed`.
+        deduplicated: True if the request repeated an earlier one, so no new prompt was stored.
+        rebound: True if this request reassigned the prompt from an ended session to a live one.
+        deferred_reason: For a repeated request, why the prompt is still waiting, such as `endpoint_detached`.
     """
 
     message_id: str
@@ -54,7 +55,7 @@ class WakeReceipt(Struct, frozen=True):
 
 
 class CoordinationEngineAdapter:
-    """A client that sends idempotent wakes on behalf of a coordination engine.
+    """A client with which an external orchestrator sends wake-up prompts to running agents.
 
     Args:
         socket: The path of the wake service's socket. Defaults to the current user's socket.
@@ -64,20 +65,20 @@ class CoordinationEngineAdapter:
         self._path = socket
 
     def wake(self, request: WakeRequest) -> WakeReceipt:
-        """Queue a wake for exactly one live endpoint of the repository.
+        """Queue a wake-up prompt for the agent session that is running in a repository.
 
-        Repeating a request returns the same wake. If that wake's endpoint has ended and exactly one other is
-        live, the wake moves there.
+        Repeating a request returns the stored prompt instead of creating another. If that prompt's session
+        has ended and exactly one other session is live, the prompt is reassigned to the live session.
 
         Args:
-            request: The repository, prompt and ids of the wake.
+            request: The repository, the prompt's text and the caller's ids.
 
         Returns:
-            A receipt for the stored wake.
+            A receipt for the stored prompt.
 
         Raises:
-            Unavailable: No endpoint is live. No wake was created.
-            AmbiguousEndpoint: Several endpoints are live and the request names none. No wake was created.
+            Unavailable: No session is live. Nothing was stored.
+            AmbiguousEndpoint: Several sessions are live and `endpoint_id` is not set. Nothing was stored.
             WakeError: The request failed for another reason, given by `code`, such as `no_service`,
                 `unknown_repo` or `idempotency_conflict`.
         """

@@ -1,7 +1,7 @@
-"""The `send` and `retry` operations.
+"""The `send` and `retry` operations, which queue wake-up prompts for delivery.
 
-A new wake is validated, assigned to exactly one live endpoint, and stored once per idempotency key. A
-repeated send or a retry can reassign the wake if its endpoint has ended.
+A new prompt is validated, assigned to exactly one live endpoint (registered agent session), and stored once
+per idempotency key. A repeated send or a retry can reassign the prompt if its endpoint has ended.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ NAMED_MAX: Final = 10  # Endpoints listed in an error message.
 
 
 def check_sizes(request: Send) -> str:
-    """Validate the sizes of a wake's body and metadata, and return the metadata as JSON text.
+    """Validate the sizes of a wake-up prompt's body and metadata, and return the metadata as JSON.
 
     The body must not be empty, and neither the body nor the metadata may exceed its size limit.
     """
@@ -48,10 +48,10 @@ def check_sizes(request: Send) -> str:
 
 
 def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
-    """Store a new wake, or return the existing wake that has the same idempotency key.
+    """Store a new wake-up prompt, or return the stored one that has the same idempotency key.
 
-    Raises `Unavailable` if no endpoint is live and `AmbiguousEndpoint` if several are. No wake is created in
-    either case. Raises `IdempotencyConflict` if the key was used for different content.
+    Raises `Unavailable` if no registered agent session is live, and `AmbiguousEndpoint` if several are.
+    Nothing is stored in either case. Raises `IdempotencyConflict` if the key was used for different content.
     """
     existing: MessageRow | None = tx.one(
         "message_of_key", client_id=request.client_id, idempotency_key=request.idempotency_key
@@ -95,10 +95,11 @@ def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
 
 
 def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
-    """Retry a wake that has failed, or that is pending on an endpoint that has ended.
+    """Queue a failed or stranded wake-up prompt for delivery again.
 
-    A failed wake's attempt count is reset. If the wake's endpoint has ended, the wake moves to the requested
-    endpoint, or else to the repository's only live endpoint. Raises `InvalidState` for any other wake.
+    A prompt is stranded if it is still pending but its endpoint (registered agent session) has ended. Any
+    other prompt raises `InvalidState`. A failed prompt's attempt count is reset. If the endpoint has ended,
+    the prompt is reassigned to the requested endpoint, or else to the repository's only live endpoint.
     """
     row = message(tx, request.message_id)
     old: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
@@ -134,10 +135,10 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
 
 
 def _choose_endpoint(tx: Transaction, repo: str, named: str | None) -> EndpointRow:
-    """Return the requested endpoint, or else the repository's only live endpoint.
+    """Choose the endpoint (registered agent session) that should receive a prompt for `repo`.
 
-    Raises `AmbiguousEndpoint` instead of choosing among several live endpoints. Raises `Unavailable` if none
-    is live, and lists any stale endpoints in the error.
+    This is the endpoint with the id `named`, or else the repository's only live endpoint. Raises
+    `AmbiguousEndpoint` if several are live, and `Unavailable` if none is.
     """
     live = endpoint_registry.serving(tx, repo, named)
     if named is not None:
@@ -178,9 +179,9 @@ def _why_unavailable(row: EndpointRow | None) -> str:
 def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str) -> dict[str, Any]:
     """Handle a send that reuses an idempotency key.
 
-    Returns the existing wake if the content matches, and raises `IdempotencyConflict` otherwise. If the
-    wake's endpoint has ended, the wake moves to the requested endpoint, or else to the repository's only live
-    endpoint.
+    Returns the stored wake-up prompt if the content matches, and raises `IdempotencyConflict` otherwise. If
+    the prompt's agent session has ended, the prompt is reassigned to the requested session, or else to the
+    repository's only live session.
     """
     differs = [
         name
@@ -232,10 +233,9 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 
 
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
-    """Return True if the request specifies an endpoint that is still open.
+    """Return True if `named` is the id of an endpoint (registered agent session) that has not ended.
 
-    A send that names an ended endpoint is not asking to move the wake. Suppose a wake was sent to endpoint A,
-    and moved to B when A ended. Sending it to A again just repeats the original request.
+    An unknown id also gives True, so that the caller goes on to report it as unavailable. None gives False.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

@@ -1,6 +1,6 @@
-"""The capture file, a JSON Lines record of every accepted wake.
+"""The capture file: a JSON Lines log of every wake-up prompt that the service has accepted.
 
-`tessera wake replay` resends those wakes.
+`tessera wake replay` resends the prompts in such a file.
 """
 
 from __future__ import annotations
@@ -23,19 +23,22 @@ PAGE = 200
 
 
 class _CapturedLine(msgspec.Struct):
-    """A line of the capture file, reduced to `message_id`. Lines without that field are not wakes."""
+    """The `message_id` field of one line in the JSON Lines log of wake-up prompts."""
 
     message_id: str
 
 
 class Capture:
-    """The capture file. It may lag behind the store after a crash or a full disk, and catches up later."""
+    """The JSON Lines file that logs every accepted wake-up prompt, for `tessera wake replay`.
+
+    The file may lag behind the database after a crash or a full disk, and catches up later.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def newest_first(self) -> Iterator[str]:
-        """Yield the captured message ids, newest first, skipping unrecognized lines."""
+        """Yield the ids of the prompts in the file, newest first, skipping unrecognized lines."""
         if not self.path.exists() or not self.path.stat().st_size:
             return
         with self.path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
@@ -79,7 +82,7 @@ class Capture:
 
 
 def _message_id(line: bytes) -> str | None:
-    """Return the message id of a captured line, or None if the line is not recognized."""
+    """Return the `message_id` field of a JSON line, or None if the line is invalid or lacks it."""
     try:
         return msgspec.json.decode(line, type=_CapturedLine).message_id
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -87,13 +90,13 @@ def _message_id(line: bytes) -> str | None:
 
 
 def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
-    """Look up `message_ids` in order. Return the sequence number of the first wake found, or 0."""
+    """Return the sequence number of the first of `message_ids` that is in the database, or 0."""
     rows = (tx.one("message", message_id=message_id) for message_id in message_ids)
     return next((row.seq for row in rows if row is not None), 0)
 
 
 def missing(tx: Transaction, after: int) -> list[MessageRow]:
-    """Return a page of the wakes with a sequence number greater than `after`."""
+    """Return a page of the wake-up prompts with a sequence number greater than `after`."""
     filters = ("target_repo", "endpoint_id", "client_id", "correlation_id", "updated_after", "states")
     return tx.all("history_up", after=after, before=2**62, limit=PAGE, **dict.fromkeys(filters))
 
@@ -115,14 +118,15 @@ def _line(row: MessageRow) -> dict[str, Any]:
 
 
 def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]:
-    """Build the `send` request that replays a line of the capture file.
+    """Build the `send` request that resends a wake-up prompt from one line of the prompt log.
 
-    The request's idempotency key is the original wake's id, or a digest of the content if the line has no id.
+    The request's idempotency key is the original prompt's id, or a digest of the content if the line has no
+    id.
 
-    Replayed wakes are captured too. If wake A was replayed as wake B, replaying B's line still uses A's id as
+    Resent prompts are logged too. If prompt A was resent as prompt B, replaying B's line still uses A's id as
     the key. This function tracks such chains in `originals`, which maps B's id to A's id.
 
-    Raises `KeyError` or `TypeError` if the line is not a captured wake.
+    Raises `KeyError` or `TypeError` if the line does not describe a prompt.
     """
     content = {name: line[name] for name in ("sender_repo", "target_repo", "body")}
     content["metadata"] = line.get("metadata") or {}

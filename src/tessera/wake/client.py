@@ -40,7 +40,7 @@ class Client:
     def call(self, op: str, **fields: Any) -> dict[str, Any]:
         """Run an operation on the service.
 
-        The first call checks compatibility with `ping`, and does not send the request if that fails.
+        The first call pings the service, and sends the request only if the service's version is compatible.
 
         Args:
             op: The operation, such as `send`, `ack`, `message`, `history` or `endpoints`.

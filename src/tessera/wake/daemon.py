@@ -185,9 +185,9 @@ class Daemon:
         return True
 
     async def _attach(self, payload: dict[str, Any], streams: Streams) -> None:
-        """Serve a connection from a `wake run` process.
+        """Serve the connection over which `tessera wake run` receives prompts to type into its agent.
 
-        That process's endpoint is live until the connection closes.
+        The agent's session counts as live until the connection closes.
         """
         request: Attach = protocol.decode_request(payload, Attach)
         reader, writer = streams

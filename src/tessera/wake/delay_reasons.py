@@ -1,4 +1,4 @@
-"""Reason codes for delayed wakes and failed attempts, with an explanation of each.
+"""Reason codes that say why a wake-up prompt was delayed or failed, each with an explanation.
 
 A code may be followed by a colon and details from the system. The table in docs/states.md is generated from
 this module.
@@ -96,9 +96,9 @@ def explained(reason: str) -> str:
 
 
 def why(message: Mapping[str, Any]) -> str | None:
-    """Return the reason why a wake has not been delivered, or None.
+    """Return the reason why a wake-up prompt has not been delivered, or None.
 
-    Once an attempt has written the wake to its endpoint, earlier failures are no longer reported.
+    Once the prompt has been written to the agent's session, earlier failures are no longer reported.
     """
     reason: str | None = message["deferred_reason"] or message["last_failure_reason"]
     is_undelivered = message["state"] in (states.PENDING, states.FAILED)

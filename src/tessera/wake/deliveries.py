@@ -1,7 +1,7 @@
-"""Store operations that advance a wake's delivery: claim, report, sweep and acknowledge.
+"""Store operations that advance a wake-up prompt's delivery: claim, report, sweep, acknowledge.
 
-Each runs in one transaction. The claim commits before anything is written to the endpoint and the outcome
-commits afterwards, so a crash in between appears as an expired lease.
+Each runs in one transaction. The claim commits before anything is written to the agent's session and the
+outcome commits afterwards, so a crash in between appears as an expired lease.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from tessera.wake.store import Transaction
 
 
 class Delivery(msgspec.Struct, frozen=True):
-    """A wake that is leased for one delivery attempt.
+    """One attempt to deliver a wake-up prompt, with the lease that reserves the prompt for it.
 
-    The `*_before` flags say what earlier attempts on the same endpoint have already done.
+    The `*_before` flags say how far earlier attempts on the same agent session got.
     """
 
     message: MessageRow
@@ -34,7 +34,10 @@ class Delivery(msgspec.Struct, frozen=True):
     handed_before: bool  # The session received the text in an attempt since the last retry.
 
     def framed(self) -> str:
-        """Return the text to deliver, labelled as a repeat if an earlier attempt already wrote the wake."""
+        """Return the text to show the agent: the prompt's body, wrapped with its id and sender.
+
+        The text is labelled as a repeat if an earlier attempt already delivered the prompt.
+        """
         row, repeat = self.message, self.written_before
         return frame(row.message_id, row.sender_repo, row.body, delivery=row.total_attempts, repeat=repeat)
 
@@ -48,7 +51,7 @@ def change(tx: Transaction, before: MessageRow, after: MessageRow, event: str, *
 
 
 def message(tx: Transaction, message_id: str) -> MessageRow:
-    """Return a wake, or raise `NotFound`."""
+    """Return the stored wake-up prompt with this id, or raise `NotFound`."""
     row: MessageRow | None = tx.one("message", message_id=message_id)
     if row is None:
         raise NotFound("the message does not exist", message_id=message_id)
@@ -56,9 +59,9 @@ def message(tx: Transaction, message_id: str) -> MessageRow:
 
 
 def defer(tx: Transaction, message_id: str, reason: str) -> None:
-    """Record that a wake must wait because its endpoint is not ready.
+    """Postpone a wake-up prompt because the agent's session is not ready to receive it.
 
-    Waiting counts as a failed attempt only if it lasts too long.
+    Waiting counts as a failed delivery attempt only if it lasts too long.
     """
     row = message(tx, message_id)
     if row.state != states.PENDING or row.lease_id is not None:
@@ -76,7 +79,7 @@ def defer(tx: Transaction, message_id: str, reason: str) -> None:
 
 
 def claim(tx: Transaction, message_id: str) -> Delivery | None:
-    """Lease a wake for one delivery attempt, or return None if it is no longer available."""
+    """Lease a wake-up prompt for one delivery attempt, or return None if it is not available."""
     row = message(tx, message_id)
     busy = tx.one("leased_on", endpoint_id=row.endpoint_id)
     due = row.next_attempt_at is not None and row.next_attempt_at <= tx.now
@@ -144,10 +147,10 @@ def note_phase(tx: Transaction, message_id: str, lease_id: str, phase: str) -> b
 
 
 def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason: str | None) -> str:
-    """Record a delivery attempt's outcome and return the wake's state.
+    """Record a delivery attempt's outcome, and return the wake-up prompt's resulting state.
 
-    If the attempt has lost its lease, the wake does not change. If that attempt succeeded, its own row still
-    records the success.
+    An attempt that has lost its lease cannot change the prompt's state. A late success is still noted in the
+    history of attempts.
     """
     row = message(tx, message_id)
     if row.lease_id != lease_id:
@@ -167,9 +170,9 @@ def report(tx: Transaction, message_id: str, lease_id: str, outcome: str, reason
 
 
 def put_back(tx: Transaction, message_id: str, lease_id: str, reason: str) -> None:
-    """Release a wake's lease without counting an attempt.
+    """Release the lease on a wake-up prompt without counting a delivery attempt.
 
-    Use this when none of the text reached the endpoint.
+    Use this when none of the text reached the agent's session.
     """
     row = message(tx, message_id)
     if row.lease_id != lease_id:
@@ -208,7 +211,10 @@ def shift(tx: Transaction, by_ms: int) -> None:
 
 
 def acknowledge(tx: Transaction, request: Ack) -> dict[str, Any]:
-    """Acknowledge a wake, even if it has already failed or an attempt is in progress."""
+    """Record that the agent has received a wake-up prompt.
+
+    This succeeds even if the prompt is marked as failed or a delivery attempt is in progress.
+    """
     if request.note is not None and len(request.note.encode()) > NOTE_BYTES_MAX:
         raise InvalidRequest(f"the note is larger than {NOTE_BYTES_MAX} bytes", field="note")
     row = message(tx, request.message_id)
@@ -236,10 +242,10 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
 
 
 def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
-    """Record the activity that an agent's hook reported, and acknowledge the wakes the agent received.
+    """Record the activity that an agent's hook reported, and acknowledge the prompts it received.
 
-    The hook reports every wake id in the prompt, but a prompt may quote another agent's wake. So only wakes
-    sent to this endpoint, or to its predecessor, are acknowledged.
+    The hook reports every wake-up prompt id in the agent's input, but that input may quote a prompt meant for
+    another agent. So only prompts sent to this session, or to the session that it replaced, are acknowledged.
     """
     endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [

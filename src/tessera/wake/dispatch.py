@@ -1,11 +1,11 @@
-"""The dispatcher, which delivers each endpoint's wakes in the order they were sent.
+"""The dispatcher, which delivers wake-up prompts to each agent in the order they were sent.
 
-Each endpoint has at most one writer, a background task that delivers its wakes. `Dispatcher.step` does the
-work that is due and starts the writers. The daemon calls `step` after each send and on a timer, and tests
-call it with a fake clock.
+Each endpoint (registered agent session) has at most one writer, a background task that delivers its prompts.
+`Dispatcher.step` does the work that is due and starts the writers. The daemon calls `step` after each send
+and on a timer, and tests call it with a fake clock.
 
 Deadlines are wall-clock times. When the wall clock and the monotonic clock diverge, all open deadlines shift
-by the difference, so neither a clock change nor a suspended laptop uses up an attempt.
+by the difference. A clock change or a suspended laptop therefore does not make a delivery time out.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ Run = Callable[..., Awaitable[Any]]
 
 
 class WriterGate:
-    """The `Gate` for one delivery attempt. It stops the attempt if the lease is lost or time runs out."""
+    """Records a delivery attempt's progress, and tells the code that types the prompt when to stop.
+
+    `typing` and `typed` return False if the attempt has lost its lease. `late` returns True once time is up.
+    """
 
     def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
         self._run, self._runtime, self._delivery = run, runtime, delivery
@@ -75,7 +78,7 @@ class WriterGate:
 
 
 class Dispatcher:
-    """Starts a background task (a "writer") to deliver each endpoint's wakes when they are due.
+    """Delivers the wake-up prompts that are due, using one background task per agent session.
 
     `run` is a function that executes a store operation.
     """
@@ -94,7 +97,7 @@ class Dispatcher:
         self._clock_offset: int | None = None  # Wall clock minus monotonic clock.
 
     async def step(self) -> None:
-        """Run one round of all work that is due."""
+        """Expire overdue deliveries, recheck the agent sessions, and start the deliveries that are due."""
         await self._watch_clock()
         now = self._runtime.elapsed_us()
         if self._swept_at is None or now - self._swept_at >= SWEEP_US:
@@ -115,7 +118,10 @@ class Dispatcher:
             await asyncio.gather(*self._writers.values())
 
     async def soon(self) -> float:
-        """Return the number of seconds to wait before calling `step` again, at most the sweep interval."""
+        """Return the number of seconds to wait before calling `step` again.
+
+        The wait is never longer than `SWEEP_US`, the interval between checks for expired deadlines.
+        """
         now = self._runtime.elapsed_us()
         next_at = min(self._not_before.values(), default=now + SWEEP_US)
         next_due = await self._run(lambda tx: tx.one("next_due").value)
@@ -131,7 +137,7 @@ class Dispatcher:
         self._not_before.pop(endpoint_id, None)
 
     async def _acknowledge_taken(self) -> None:
-        """Acknowledge each wake that appears in the transcript of the agent session it was sent to."""
+        """Acknowledge each wake-up prompt that appears in the transcript of its agent session."""
         waiting: dict[str, list[str]] = {}
         for wake in await self._run(lambda tx: tx.all("awaiting")):
             waiting.setdefault(wake.endpoint_id, []).append(wake.message_id)
@@ -161,7 +167,7 @@ class Dispatcher:
         return typed_into and at is not None and self._runtime.elapsed_us() - at < BLOCKED_US
 
     async def refresh(self, repo: str | None = None, age_us: int = FRESH_US) -> None:
-        """Recheck the liveness of all endpoints, or only of the endpoints that serve `repo`.
+        """Recheck the liveness of all endpoints (registered agent sessions), or only those in `repo`.
 
         An endpoint that was checked within the last `age_us` microseconds is skipped.
         """
@@ -216,7 +222,7 @@ class Dispatcher:
         return HookEndpoint(row) if row.kind == "hook" else FileEndpoint(row)
 
     async def _write_all(self, endpoint_id: str) -> None:
-        """Deliver an endpoint's wakes in order, stopping at the first wake that has to wait."""
+        """Deliver an agent session's wake-up prompts in order, until one of them has to wait."""
         try:
             while await self._write_one(endpoint_id):
                 pass
@@ -231,9 +237,9 @@ class Dispatcher:
             self.on_writer_done()
 
     async def _write_one(self, endpoint_id: str) -> bool:
-        """Try to deliver an endpoint's next wake.
+        """Try to deliver the next wake-up prompt that is queued for an agent session.
 
-        Return True if the following wake can be tried immediately.
+        Return True if the following prompt can be tried immediately.
         """
         row, head = await self._run(_next, endpoint_id)
         if row is None or head is None:
@@ -294,9 +300,9 @@ class Dispatcher:
 
 
 async def _ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> str | None:
-    """Return why a wake cannot be written to the endpoint now, or None if it can.
+    """Return why the agent session `endpoint` cannot receive `message` now, or None if it can.
 
-    An exception from the endpoint is returned as a reason, so that other endpoints are unaffected.
+    An exception during the check is returned as a reason, so that other sessions are unaffected.
     """
     try:
         return await endpoint.ready(message)
@@ -305,7 +311,7 @@ async def _ready(endpoint: Endpoint, row: EndpointRow, message: MessageRow) -> s
 
 
 def _error_reason(error: Exception, row: EndpointRow) -> str:
-    """Turn an unexpected exception from an endpoint into a reason code to store with the wake.
+    """Turn an unexpected exception into a reason code that explains why delivery failed.
 
     Also log the exception, unless it only means that tmux is not installed.
     """

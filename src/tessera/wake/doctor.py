@@ -81,9 +81,9 @@ def _sessions(client: Client, runtime: Runtime) -> Iterator[Finding]:
 
 
 def _session(client: Client, session: dict[str, Any], now_ms: int) -> Finding:
-    """Check whether an agent session can receive wakes.
+    """Check whether an agent session can receive wake-up prompts and has reacted to recent ones.
 
-    If an idle session ignored a wake, the agent program's protocol may have changed.
+    The check fails if the session is idle although a prompt was delivered to it.
     """
     program, version = session["program"], session["version"]
     tested = PROGRAMS[program].tested_version if program in PROGRAMS else None

@@ -1,4 +1,4 @@
-"""Store operations that register, resume, detach and list endpoints."""
+"""Store operations on endpoints: the agent sessions registered to receive wake-up prompts."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tessera.wake.store import Transaction
 
 
 def register(tx: Transaction, request: Register) -> dict[str, Any]:
-    """Register an endpoint.
+    """Register an agent session as an endpoint, so that it can receive wake-up prompts.
 
     A stale endpoint with the same name is replaced. A live endpoint with that name is replaced only if
     `request.replace` is set.
@@ -94,15 +94,19 @@ def set_liveness(tx: Transaction, endpoint_id: str, state: str, reason: str | No
 
 
 def resumed(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
-    """Mark an endpoint as live when its process reconnects. `token` must be the endpoint's resume token."""
+    """Mark a registered agent session as live when its process reconnects.
+
+    `token` must be the secret `resume_token` that registration returned.
+    """
     row = _authenticate(tx, endpoint_id, token)
     return row if row.state == states.LIVE else change(tx, row, states.LIVE, None)
 
 
 def heartbeat(tx: Transaction, request: Heartbeat) -> dict[str, Any]:
-    """Update an endpoint's last-seen time and activity.
+    """Update the last-seen time and activity of a registered agent session, and return its state.
 
-    A heartbeat does not revive a stale endpoint. The service's own liveness check does that.
+    The state does not change. A `stale` (unreachable) session becomes `live` only when the service reaches
+    it.
     """
     row = _authenticate(tx, request.endpoint_id, request.resume_token)
     tx.save(
@@ -113,7 +117,7 @@ def heartbeat(tx: Transaction, request: Heartbeat) -> dict[str, Any]:
 
 
 def detach(tx: Transaction, request: Detach) -> dict[str, Any]:
-    """Mark an endpoint as detached. The wakes assigned to it are kept."""
+    """Unregister an agent session by marking it as `detached`. Its wake-up prompts are kept."""
     row = endpoint(tx, request.endpoint_id)
     if request.resume_token is not None:
         _check_token(row, request.resume_token)
@@ -124,19 +128,20 @@ def detach(tx: Transaction, request: Detach) -> dict[str, Any]:
 
 
 def all_stale(tx: Transaction) -> None:
-    """Mark all live pty endpoints as stale when the service starts.
+    """Mark the sessions started by `tessera wake run` as `stale` (unreachable) at service start-up.
 
-    Each endpoint becomes live again when its `wake run` process reconnects.
+    Each session becomes live again when its `wake run` process reconnects.
     """
     for row in [row for row in tx.all("open_endpoints") if row.kind == "pty" and row.state == states.LIVE]:
         change(tx, row, states.STALE, "service_restarted")
 
 
 def serving(tx: Transaction, repo: str, named: str | None = None) -> list[EndpointRow]:
-    """Return the live endpoints that can receive a repository's wakes.
+    """Return the live endpoints (agent sessions) that can receive wake-up prompts for `repo`.
 
-    Registered endpoints take precedence: automatically discovered sessions are returned only if no registered
-    endpoint is live. If the sender asked for a specific endpoint (`named`), both kinds are returned.
+    Explicitly registered endpoints take precedence: automatically discovered sessions are returned only if no
+    registered endpoint is live. If the sender asked for a specific endpoint (`named`), both kinds are
+    returned.
     """
     live = [row for row in tx.all("open_endpoints") if row.state == states.LIVE and repo in row.repo_names]
     registered = [row for row in live if row.kind != states.FOUND_KIND]
@@ -144,10 +149,10 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
 
 
 def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:
-    """List the endpoints that match the request's filters.
+    """List the endpoints (registered agent sessions) that match the request's filters.
 
-    With both the `live` and `repo` filters, list only the endpoints that `send` could pick for that
-    repository.
+    With both the `live` and `repo` filters, list only the endpoints that a new prompt for that repository
+    could be assigned to.
     """
     if request.live and request.repo is not None and request.endpoint_id is None:
         return {"endpoints": [_to_json(tx, row) for row in serving(tx, request.repo)]}
@@ -187,7 +192,7 @@ def _to_json(tx: Transaction, row: EndpointRow) -> dict[str, Any]:
 
 
 def endpoint(tx: Transaction, endpoint_id: str | None) -> EndpointRow:
-    """Return an endpoint, or raise `NotFound`."""
+    """Return the endpoint (registered agent session) with this id, or raise `NotFound`."""
     row: EndpointRow | None = tx.one("endpoint", endpoint_id=endpoint_id)
     if row is None:
         raise NotFound("the endpoint does not exist", endpoint_id=endpoint_id)

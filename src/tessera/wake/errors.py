@@ -117,13 +117,13 @@ class ShuttingDown(WakeError):
 
 
 class UnknownRepo(WakeError):
-    """The repository is not in gita's registry."""
+    """The repository is not registered with the `gita` tool. Add it with `gita add PATH`."""
 
     code, status = "unknown_repo", 404
 
 
 class AmbiguousRepo(WakeError):
-    """The name appears more than once in gita's registry."""
+    """The `gita` tool lists several repositories under this name. Use `gita rename` to fix that."""
 
     code, status = "ambiguous_repo", 409
 
@@ -171,7 +171,7 @@ class EndpointLive(WakeError):
 
 
 class EndpointGone(WakeError):
-    """The endpoint has ended. Register it again."""
+    """The agent session's registration has ended. Register the session again."""
 
     code, status = "endpoint_gone", 410
 

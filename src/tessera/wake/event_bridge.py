@@ -1,8 +1,8 @@
-"""The bridge that turns a task store's events into wakes. Each event sends one wake per matching rule.
+"""The event bridge, which sends wake-up prompts to agents when task events match its rules.
 
-The bridge accesses the store only through callbacks. It saves its position in the event log, and any unsent
-wakes, in a file. After a crash between sending and saving, the wakes are sent again and their idempotency
-keys prevent duplicates.
+Each event sends one prompt per matching rule. The bridge accesses the task store only through callbacks. It
+saves its position in the event log, and any unsent prompts, in a file. After a crash between sending and
+saving, the prompts are sent again and their idempotency keys prevent duplicates.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ TEXT: Final = "Task {task_id} on queue {queue}: {event}."
 
 
 class Event(Protocol):
-    """The fields of a store event that the bridge uses."""
+    """The fields of a task event that are needed to match it against a rule."""
 
     seq: int
     type: str
@@ -58,7 +58,7 @@ class Event(Protocol):
 
 
 class Rule(Struct, frozen=True, forbid_unknown_fields=True):
-    """A bridge rule: which events to match, which repository's agent to wake, and what text to send."""
+    """A rule for waking an agent: which task events to match, which repository, and what text."""
 
     name: Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9_.-]{0,63}$")]
     wake: Annotated[str, Meta(min_length=1, max_length=200)]
@@ -85,7 +85,7 @@ class Rules(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Waiting(Struct, frozen=True):
-    """A wake that the service has not accepted yet."""
+    """A wake-up prompt that the wake service has not accepted yet."""
 
     key: str
     repo: str
@@ -94,7 +94,10 @@ class Waiting(Struct, frozen=True):
 
 
 class BridgeState(Struct):
-    """The bridge's saved state: its event log cursor and its unsent wakes."""
+    """The saved progress of turning task events into wake-up prompts.
+
+    `after` is the sequence number of the last event read, and `waiting` lists the prompts still to be sent.
+    """
 
     after: int | None = None
     waiting: list[Waiting] = []
@@ -129,7 +132,7 @@ def render(rule: Rule, event: str, queue: str, task_id: str, seq: int) -> str:
 
 
 class Bridge:
-    """Turns the events of one task store into wakes.
+    """Sends wake-up prompts to agents when a task store's events match `rules`.
 
     `read(after, limit)` must return the store's events, and `kind_of(task_id)` must return a task's kind.
     """
@@ -162,9 +165,10 @@ class Bridge:
         self._save()
 
     def step(self) -> int:
-        """Send wakes for the next page of events and return the number of events read.
+        """Read the next page of task events, and send a wake-up prompt for each rule that they match.
 
-        Wakes that fail with a temporary error are retried on the next call.
+        Return the number of events read. Prompts that fail with a temporary error are retried on the next
+        call.
         """
         waiting = [wake for wake in self._state.waiting if not self._try_send(wake)]
         events = self._read(self._state.after or 0, PAGE)
@@ -199,7 +203,7 @@ class Bridge:
         ]
 
     def _try_send(self, wake: Waiting) -> bool:
-        """Try to send a wake. Return True if it was accepted or permanently rejected."""
+        """Try to send a wake-up prompt. Return True if it was accepted or permanently rejected."""
         try:
             self._client.call(
                 "send",

@@ -1,4 +1,4 @@
-"""Decides whether it is safe to type a wake, by finding out which program reads the terminal's input.
+"""Decides whether it is safe to type into a terminal, by finding which program reads its input.
 
 The screen alone can mislead: a remote shell, or a quoted line in an editor, can look like an agent's prompt.
 This module therefore inspects the terminal's foreground processes. If one of them opened a nested terminal,

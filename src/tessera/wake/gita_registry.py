@@ -1,4 +1,4 @@
-"""Reads the valid repository names from gita's registry, `repos.csv`.
+"""Reads the valid repository names from `repos.csv`, the registry of the `gita` tool.
 
 gita is a tool that manages several git repositories.
 
@@ -38,7 +38,7 @@ class _Torn(Exception):
 
 
 def registry_path(environ: Mapping[str, str] = os.environ) -> Path:
-    """Return the path of gita's registry.
+    """Return the path of `repos.csv`, in which the `gita` tool lists the user's git repositories.
 
     TESSERA_WAKE_GITA_DIR overrides the directory, for a service whose environment differs from the user's.
     """
@@ -51,7 +51,7 @@ def registry_path(environ: Mapping[str, str] = os.environ) -> Path:
 
 
 class Registry:
-    """gita's repository names, reloaded whenever the file changes."""
+    """The git repositories registered with the `gita` tool, reloaded whenever its file changes."""
 
     def __init__(self, path: Path, runtime: Runtime) -> None:
         self.path = path
@@ -61,7 +61,7 @@ class Registry:
         self._paths: dict[str, list[str]] = {}
 
     def count(self) -> int:
-        """Return the number of distinct names."""
+        """Return the number of distinct repository names."""
         self._refresh()
         return len(self._paths)
 
@@ -142,7 +142,7 @@ class Registry:
 
 
 def user_registry() -> Registry:
-    """Return the registry that the current environment selects."""
+    """Return the user's list of git repositories, as registered with the `gita` tool."""
     return Registry(registry_path(), real_runtime())
 
 

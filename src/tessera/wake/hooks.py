@@ -1,7 +1,7 @@
 """Forwarding of an agent's hook events to the service: prompt submitted, turn ended, permission requested.
 
-Hooks run outside the agent's sandbox, so they can always acknowledge wakes. They must not disrupt the agent,
-so they are fast, print nothing and ignore failures.
+Hooks run outside the agent's sandbox, so they can always acknowledge wake-up prompts. They must not disrupt
+the agent, so they are fast, print nothing and ignore failures.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ EVENTS: Final = {
 def report_hook(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> list[str]:
-    """Report an agent's hook event to the service, and return the ids of the wakes it acknowledged."""
+    """Report an agent's hook event, such as a submitted prompt, to the wake service.
+
+    Return the ids of the wake-up prompts that the service marked as acknowledged as a result.
+    """
     event = EVENTS.get(str(payload.get("hook_event_name")))
     if event is None:
         return []
@@ -73,9 +76,9 @@ def _report_by_session(
 def own_endpoint(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> str | None:
-    """Return the id of the endpoint for the agent that ran this hook, or None.
+    """Return the endpoint id under which the agent that ran this hook is registered, or None.
 
-    The endpoint can be the agent's `wake run` process, its tmux pane or its session.
+    The registration can be for the agent's `wake run` process, its tmux pane or its session.
     """
     if wrapper_id := environ.get(ENDPOINT_VARIABLE):
         return wrapper_id

@@ -1,4 +1,4 @@
-"""Decides when a wake may be typed into a `tessera wake run` terminal, where the user also types.
+"""Decides when `tessera wake run` may type a wake-up prompt without disturbing the user's typing.
 
 This module performs no I/O. It takes bytes and timestamps, and returns the bytes to write and the outcomes.
 """
@@ -32,7 +32,7 @@ QUIET_US: Final = QUIET_SECONDS * 1_000_000
 
 @dataclass
 class Injection:
-    """A wake that is being typed into the terminal."""
+    """A wake-up prompt that is being typed into the agent's terminal."""
 
     message_id: str
     lease_id: str
@@ -45,7 +45,7 @@ class Injection:
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """The outcome of typing a wake."""
+    """The outcome of an attempt to type a wake-up prompt into the agent's terminal."""
 
     lease_id: str
     outcome: str
@@ -53,13 +53,13 @@ class Ended:
 
 
 class Keyboard:
-    """Controls one terminal's input, so that a wake and the user's keystrokes never get mixed.
+    """Types wake-up prompts into an agent's terminal, keeping them apart from the user's keys.
 
-    Three callbacks describe the terminal:
+    `display` emulates the terminal's screen. Three callbacks describe the rest of its state:
 
     - `front` checks the foreground processes. It returns a reason not to type, or None if typing is safe.
     - `discipline` returns the terminal's mode.
-    - `behind` returns True if `display` has not yet processed all of the application's output.
+    - `behind` returns True if the agent has written output that `display` does not show yet.
     """
 
     def __init__(
@@ -94,12 +94,12 @@ class Keyboard:
         return b""
 
     def release(self) -> bytes:
-        """Return and clear the keystrokes that were buffered while a wake was typed."""
+        """Return and clear the user's keystrokes that were held back while Tessera was typing."""
         held, self._held = self._held, b""
         return held
 
     def why_not(self, message_id: str, now_us: int) -> str | None:
-        """Return why this wake cannot be typed now, or None."""
+        """Return why a wake-up prompt cannot be typed into the terminal now, or None if it can."""
         if self.injection is not None:
             return "another_wake"
         if self._last_key_us is not None and now_us - self._last_key_us < QUIET_US:
@@ -118,10 +118,11 @@ class Keyboard:
         return screen_analysis.why_not(screen, self._style)
 
     def begin(self, message_id: str, lease_id: str, text: str, within_ms: int, now_us: int) -> Ended | None:
-        """Start typing a wake. Return None if typing has started, or the outcome if nothing will be typed.
+        """Start typing a wake-up prompt into the terminal.
 
-        The service repeats its request if it misses the result, so text that was already submitted is not
-        typed again. A deliberate redelivery is typed, because its "repeat" label makes the text different.
+        Return None if typing has started, or the outcome if nothing will be typed. If exactly this `text` was
+        already submitted, report success without typing it again. That happens when the wake service retries
+        because it never received the first outcome.
         """
         if self._written.get(message_id) == text:
             return Ended(lease_id, states.WRITTEN)
@@ -133,7 +134,7 @@ class Keyboard:
         return None
 
     def step(self, now_us: int, *, flushed: bool) -> bytes | Ended | None:
-        """Take the next step in typing the current wake.
+        """Take the next step in typing the current wake-up prompt into the terminal.
 
         Returns the bytes to write, the outcome if typing has ended, or None to wait. `flushed` is True if all
         earlier bytes have been written.

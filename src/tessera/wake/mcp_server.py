@@ -1,4 +1,4 @@
-"""The `tessera wake mcp` stdio server, whose single tool lets a sandboxed agent acknowledge wakes."""
+"""The `tessera wake mcp` server, which lets a sandboxed agent acknowledge wake-up prompts."""
 
 from __future__ import annotations
 

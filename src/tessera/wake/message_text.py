@@ -1,6 +1,7 @@
-"""Prepare a wake's text for delivery: replace control characters, and add a header and a closing line.
+"""Format a wake-up prompt for delivery to an agent.
 
-Both steps stop the receiving program from treating the text as keystrokes or as a command.
+Control characters are replaced, so that a terminal cannot treat them as keystrokes. The body is wrapped in a
+header and a closing line, so that a body such as `/clear` is not taken for a command.
 """
 
 from __future__ import annotations
@@ -37,17 +38,20 @@ def _escape(char: str) -> str:
 
 
 def head(message_id: str) -> str:
-    """Return `[Tessera wake ID`, the start of a wake's text. It marks the wake on a screen or in a prompt."""
+    """Return the prefix that every delivery of this wake-up prompt starts with.
+
+    The prefix identifies the prompt on a screen or in a transcript.
+    """
     return f"[Tessera wake {message_id}"
 
 
 def end(message_id: str) -> str:
-    """Return the last line of a wake's text, which tells the agent how to acknowledge the wake."""
+    """Return a wake-up prompt's closing line, which tells the agent how to acknowledge it."""
     return f"[end of {message_id}; acknowledge once: tessera wake ack {message_id}]"
 
 
 def frame(message_id: str, sender: str, body: str, *, delivery: int = 1, repeat: bool = False) -> str:
-    """Return the text to deliver for a wake: a header line, the body and a closing line.
+    """Return the text to deliver for a wake-up prompt: a header line, the body and a closing line.
 
     The text starts with `[` and ends with `]`, so that no application treats it as a command, file or
     completion. A repeat delivery is labelled as a repeat and omits the body.
@@ -58,7 +62,7 @@ def frame(message_id: str, sender: str, body: str, *, delivery: int = 1, repeat:
 
 
 def one_line(text: str) -> str:
-    """Join a wake's text into one line, for applications that submit their input on every newline."""
+    """Join `text` into one line, for applications that submit their input on every newline."""
     return text.replace("\n", f" {END_OF_LINE} ")
 
 
@@ -66,5 +70,5 @@ _MENTIONED: Final = re.compile(r"\[Tessera wake (m_[0-9a-f]{16})\b")
 
 
 def mentioned(text: str) -> list[str]:
-    """Return the ids of the wakes whose header appears in `text`, in order and without duplicates."""
+    """Return the ids in any `[Tessera wake ID ...]` headers in `text`, in order, without duplicates."""
     return list(dict.fromkeys(_MENTIONED.findall(text)))

@@ -55,14 +55,17 @@ class Ping(Request, frozen=True):
 
 
 class Owner(Struct, frozen=True):
-    """The process that owns an endpoint. The endpoint ends when the process exits."""
+    """The process that an agent session's registration is tied to.
+
+    The registration ends when this process exits.
+    """
 
     pid: Annotated[int, Meta(ge=1)]
     start: Annotated[str, Meta(max_length=limits.NAME_CHARS_MAX)]
 
 
 class Register(Request, frozen=True):
-    """A request to register an endpoint."""
+    """A request to register an agent session as an endpoint: a destination for wake-up prompts."""
 
     name: Name
     repos: Repos
@@ -77,14 +80,14 @@ class Register(Request, frozen=True):
 
 
 class Attach(Request, frozen=True):
-    """A request from `wake run` to keep this connection open, so that the service can send wakes over it."""
+    """A request from `wake run` to keep this connection open and receive wake-up prompts over it."""
 
     endpoint_id: Key
     resume_token: Key
 
 
 class Heartbeat(Request, frozen=True):
-    """A report that an endpoint is still alive."""
+    """A report that a registered agent session is still alive."""
 
     endpoint_id: Key
     resume_token: Key
@@ -107,9 +110,9 @@ class HookActivity(Request, frozen=True, rename={"hook_event": "event"}):
 
 
 class Detach(Request, frozen=True):
-    """A request to end an endpoint.
+    """A request to unregister an agent session.
 
-    `resume_token` is optional, because the service only accepts clients that run as the same user.
+    `resume_token` is the secret that registration returned. It is optional, but must match if given.
     """
 
     endpoint_id: Key
@@ -118,7 +121,7 @@ class Detach(Request, frozen=True):
 
 
 class Endpoints(Request, frozen=True):
-    """A request to list endpoints."""
+    """A request to list endpoints (registered agent sessions)."""
 
     repo: Name | None = None
     live: bool | None = None
@@ -126,14 +129,14 @@ class Endpoints(Request, frozen=True):
 
 
 class Sessions(Request, frozen=True):
-    """A request to list discovered agent sessions, including those that cannot receive wakes."""
+    """A request to list discovered agent sessions, including those that cannot receive prompts."""
 
 
 class Send(Request, frozen=True):
-    """A request to send a wake.
+    """A request to send a wake-up prompt to the agent that is working in `target_repo`.
 
     With `dry_run`, the service responds as usual but stores nothing. An older service would ignore `dry_run`
-    and send the wake. To prevent that, the client must also list the dry-run capability in `require`.
+    and send the prompt. To prevent that, the client must also list the dry-run capability in `require`.
     """
 
     client_id: Key
@@ -149,7 +152,7 @@ class Send(Request, frozen=True):
 
 
 class GetMessage(Request, frozen=True):
-    """A request for one wake's status, selected by id or by idempotency key."""
+    """A request for one wake-up prompt's status, selected by id or by idempotency key."""
 
     message_id: Key | None = None
     client_id: Key | None = None
@@ -158,7 +161,7 @@ class GetMessage(Request, frozen=True):
 
 
 class History(Request, frozen=True):
-    """A request for one page of the list of wakes, with the status of each."""
+    """A request for one page of the stored wake-up prompts, with the status of each."""
 
     after: Annotated[int, Meta(ge=0)] | None = None
     before: Annotated[int, Meta(ge=0)] | None = None
@@ -174,7 +177,7 @@ class History(Request, frozen=True):
 
 
 class Ack(Request, frozen=True):
-    """A request to acknowledge a wake."""
+    """A request to record that the agent has received a wake-up prompt."""
 
     message_id: Key
     source: AckSource = "client"
@@ -183,7 +186,7 @@ class Ack(Request, frozen=True):
 
 
 class Retry(Request, frozen=True):
-    """A request to retry a failed wake, or to move a pending wake to another endpoint."""
+    """A request to retry a failed wake-up prompt, or to reassign one whose session has ended."""
 
     message_id: Key
     endpoint_id: Key | None = None

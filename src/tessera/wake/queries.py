@@ -20,7 +20,7 @@ _HIDDEN = ("lease_id", "ack_mode", "ack_timeout_ms", "body", "metadata", "ack_la
 
 
 def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any]:
-    """Convert a wake's row to a receipt, the JSON object that describes the wake to clients."""
+    """Convert a stored wake-up prompt to the JSON object that describes it to clients."""
     fields = {name: value for name, value in msgspec.structs.asdict(row).items() if name not in _HIDDEN}
     fields |= {
         "metadata": msgspec.json.decode(row.metadata),
@@ -32,10 +32,10 @@ def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any
 
 
 def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
-    """Return why a wake is waiting.
+    """Return the code that says why a wake-up prompt is waiting for delivery, or None.
 
-    This is normally the stored reason. If the wake is pending and its endpoint has ended, the reason names
-    the endpoint's state instead.
+    This is normally the stored reason. If the prompt is pending and its agent session has ended, the code
+    gives the session's state instead, such as `endpoint_detached`.
     """
     if row.state == states.PENDING:
         endpoint: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
@@ -45,9 +45,9 @@ def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
 
 
 def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
-    """Return a wake's status and delivery attempts.
+    """Return a wake-up prompt's status and delivery attempts.
 
-    The wake is selected by id, or by client and idempotency key.
+    The prompt is selected by id, or by client and idempotency key.
     """
     if request.message_id is not None:
         row = tx.one("message", message_id=request.message_id)
@@ -65,7 +65,7 @@ def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
 
 
 def history(tx: Transaction, request: History) -> dict[str, Any]:
-    """Return a page of wakes, shortened if necessary to fit in one response.
+    """Return a page of wake-up prompts, shortened if necessary to fit in one response.
 
     `next` is the next page's cursor.
     """
@@ -99,7 +99,7 @@ def history(tx: Transaction, request: History) -> dict[str, Any]:
 
 
 def stats(tx: Transaction) -> dict[str, Any]:
-    """Return counts of wakes, attempts and endpoints."""
+    """Return counts of wake-up prompts, delivery attempts and registered agent sessions."""
     since = tx.now - HOUR_MS
     oldest = tx.one("oldest_pending").value
     return {
@@ -127,7 +127,7 @@ def events(tx: Transaction, after: int, limit: int) -> list[EventRow]:
 
 
 def event_to_json(row: EventRow) -> dict[str, Any]:
-    """Convert an event to the form sent to subscribers, which never includes a wake's body."""
+    """Convert an event to the form sent to subscribers, which never includes a prompt's body."""
     return {
         "event": row.type,
         "seq": row.seq,

@@ -1,6 +1,6 @@
-"""Resending of the wakes in a capture file.
+"""Resend the wake-up prompts in a capture file, the service's log of accepted prompts.
 
-Each idempotency key is derived from the original wake, so replaying a file twice creates no duplicates.
+Each idempotency key is derived from the original prompt, so replaying a file twice creates no duplicates.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tessera.wake.protocol import DRY_RUN, parse
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """The result of replaying one line."""
+    """The result of resending one wake-up prompt. `line` is its line number in the replayed file."""
 
     line: int
     outcome: str  # sent, deduplicated, would_send or refused
@@ -30,8 +30,8 @@ class Replayed:
 def lines_until_now(file: IO[bytes]) -> Iterator[bytes]:
     """Yield the lines that a file contains now, ignoring any appended later.
 
-    The service appends each replayed wake to its capture file. If that file is the one being replayed,
-    reading the new lines would replay those wakes again.
+    The service logs each resent prompt to its capture file. If that file is the one being replayed, reading
+    the new lines would resend those prompts again.
     """
     status = os.fstat(file.fileno())
     remaining = status.st_size if stat.S_ISREG(status.st_mode) else None
@@ -44,9 +44,10 @@ def lines_until_now(file: IO[bytes]) -> Iterator[bytes]:
 
 
 def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> Iterator[Replayed]:
-    """Send the wake on each line of a capture file, and yield the results. With `dry_run`, nothing is sent.
+    """Resend the wake-up prompt on each of `lines`, and yield the results.
 
-    The replay continues after a rejected line, but stops if the service is unreachable.
+    `lines` come from the service's JSON Lines log of prompts. With `dry_run`, nothing is sent. The replay
+    continues after a rejected line, but stops if the service is unreachable.
     """
     originals: dict[str, str] = {}
     would_send: set[str] = set()
@@ -75,10 +76,10 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
 
 
 def _dry_run(client: Client, fields: dict[str, Any]) -> dict[str, Any]:
-    """Ask the service what would happen if the wake were sent. Nothing is stored.
+    """Ask the service what would happen if a wake-up prompt were sent. Nothing is stored.
 
-    An older service would ignore `dry_run` and really send the wake. The request therefore lists dry runs as
-    a required capability, which makes such a service reject it.
+    An older service would ignore `dry_run` and really send the prompt. The request therefore lists dry runs
+    as a required capability, which makes such a service reject it.
     """
     try:
         return client.call("send", **fields, dry_run=True, require=[DRY_RUN])

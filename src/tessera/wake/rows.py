@@ -23,7 +23,10 @@ __all__ = [
 
 
 class EndpointRow(Row, frozen=True):
-    """A registered destination for wakes. Each registration creates a new row."""
+    """An agent session that is registered to receive wake-up prompts.
+
+    Each registration creates a new row.
+    """
 
     endpoint_id: str
     name: str
@@ -51,7 +54,7 @@ class EndpointRow(Row, frozen=True):
 
 
 class MessageRow(Row, frozen=True):
-    """A wake and its delivery state."""
+    """A stored wake-up prompt and its delivery state."""
 
     seq: int
     message_id: str
@@ -113,14 +116,14 @@ class EventRow(Row, frozen=True):
 
 
 class Due(Row, frozen=True):
-    """An endpoint that has a wake due for delivery."""
+    """A registered agent session for which a wake-up prompt is due to be delivered."""
 
     endpoint_id: str
     state: str
 
 
 class Awaiting(Row, frozen=True):
-    """A wake that is awaiting acknowledgement."""
+    """A delivered wake-up prompt that the agent has not acknowledged yet."""
 
     message_id: str
     endpoint_id: str

@@ -1,4 +1,4 @@
-"""The `tessera wake run` wrapper, which runs a command in a pseudo-terminal and types wakes into it."""
+"""`tessera wake run`, which runs an agent in a pseudo-terminal and types wake-up prompts into it."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class ServiceConnection:
 
     @property
     def endpoint_id(self) -> str | None:
-        """The id of this terminal's endpoint, or None if it is not registered."""
+        """The id under which this terminal is registered with the wake service, or None."""
         return self._registered["endpoint_id"] if self._registered else None
 
     def maintain(self) -> None:
@@ -117,7 +117,7 @@ class ServiceConnection:
             self.connection = None
 
     def end(self) -> None:
-        """Close the connection and detach the endpoint."""
+        """Close the connection and unregister this terminal from the wake service."""
         self.drop()
         if self._registered is not None:
             with contextlib.suppress(WakeError):
@@ -138,9 +138,10 @@ def run(
     plain: bool = False,
     allow_shell: bool = False,
 ) -> int:
-    """Run a command and return its exit code, or 128 plus the signal number if it was killed.
+    """Run `command` in a pseudo-terminal, and type incoming wake-up prompts into that terminal.
 
-    The command runs even if the service is down, and receives wakes once the service is up.
+    Return the command's exit code, or 128 plus the signal number if it was killed. The command runs even if
+    the wake service is down. Prompts arrive once the service is up.
     """
     service = ServiceConnection(client, fields, runtime)
     service.maintain()
@@ -167,7 +168,7 @@ def run(
 
 
 class Wrapper:
-    """The I/O loop that connects the user, the application and the service."""
+    """The I/O loop between the user's terminal, the wrapped agent program and the wake service."""
 
     def __init__(
         self,
@@ -194,7 +195,7 @@ class Wrapper:
         os.set_blocking(master, False)
 
     def loop(self) -> None:
-        """Relay input, output and wakes until the application closes its terminal."""
+        """Relay keystrokes, output and wake-up prompts until the agent program closes its terminal."""
         while True:
             self._service.maintain()
             connection = self._service.connection

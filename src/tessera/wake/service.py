@@ -81,8 +81,8 @@ class Service:
     async def start(self) -> None:
         """Prepare to handle requests.
 
-        Mark terminal endpoints as stale until they reconnect, and delete old events. Add any missing wakes to
-        the capture file, which logs every accepted wake.
+        Mark the sessions of `tessera wake run` as unreachable until they reconnect, and delete old events.
+        Bring `capture.jsonl`, the log of accepted wake-up prompts, up to date with the database.
         """
         self._instance = await self.run(lambda tx: str(tx.one("instance").value))
         await self.run(endpoint_registry.all_stale)
@@ -90,7 +90,7 @@ class Service:
         await self.run_blocking(self._catch_up)
 
     async def close(self) -> None:
-        """Wait for running writers to finish, then close the store."""
+        """Wait for deliveries in progress to finish, then close the store."""
         await self.dispatcher.idle()
         await self.sessions.close()
         await self.run_blocking(self.store.close)
@@ -106,7 +106,10 @@ class Service:
         return await operation(decode_request(payload, OPERATIONS[op]))
 
     async def collect_ack_files(self) -> None:
-        """Process the acknowledgement files in the endpoints' repositories."""
+        """Acknowledge the wake-up prompts for which agents left a file in `.tessera/acks/`.
+
+        Only repositories that have a registered agent session are searched.
+        """
         for repo, path in await self.run_blocking(self._repositories, await self.run(_repos)):
             for message_id in await self.run_blocking(ack_files.found, path):
                 try:
@@ -224,7 +227,7 @@ class Service:
             self.registry.require_sender(request.sender_repo)
 
     def _admit(self, request: protocol.Send, metadata: str) -> Fields:
-        """Store a wake and append it to the capture file."""
+        """Store a wake-up prompt in the database, and log it to `capture.jsonl` for later replay."""
         response = self.store.run(admission.send, request, metadata)
         if not response["deduplicated"]:
             self.runtime.reach("wake.capture")
@@ -232,7 +235,7 @@ class Service:
         return response
 
     def _catch_up(self) -> None:
-        """Append the wakes that are missing from the capture file.
+        """Append to the replay log, `capture.jsonl`, the stored wake-up prompts that it lacks.
 
         A write error does not block delivery. It is logged, and the next send tries again.
         """

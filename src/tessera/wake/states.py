@@ -1,4 +1,4 @@
-"""The allowed state transitions of wakes and endpoints. Any other transition is a bug.
+"""The allowed state transitions of wake-up prompts and endpoints (registered agent sessions).
 
 `transitions.py` computes the new rows. docs/states.md is generated from these tables.
 """
@@ -77,7 +77,10 @@ OUTCOMES: Final = (WRITTEN, NOT_READY, STAGED, LOST)
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The outcome of writing a wake to an endpoint, with a reason if the outcome is not `written`."""
+    """The outcome of one attempt to deliver a wake-up prompt to an agent.
+
+    `outcome` is one of `OUTCOMES`. `reason` gives details, such as why the attempt failed.
+    """
 
     outcome: str
     reason: str | None = None

@@ -1,4 +1,4 @@
-"""Pure functions that compute a wake's next row from its current row and `now` in milliseconds.
+"""Pure functions that compute a wake-up prompt's next row from its current row and `now` in ms.
 
 `deliveries.py` checks each transition against `states.py`, stores the row and records the event.
 """
@@ -18,9 +18,9 @@ def retry_delay_ms(attempts: int) -> int:
 
 
 def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Record why a wake has to wait, without counting an attempt.
+    """Record why a wake-up prompt's delivery has to wait, without counting an attempt.
 
-    If the wake is waiting for the user, or for the agent to finish its current work, the wait never times
+    If the prompt is waiting for the user, or for the agent to finish its current work, the wait never times
     out.
     """
     since = None if reason in states.HUMAN else row.deferred_since or now
@@ -30,14 +30,14 @@ def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
 
 
 def deferred_too_long(row: MessageRow, now: int) -> bool:
-    """Return True if a wake has been deferred long enough to count as a failed attempt."""
+    """Return True if a wake-up prompt has waited long enough to count as a failed delivery attempt."""
     return row.deferred_since is not None and now - row.deferred_since >= DEFER_MS_MAX
 
 
 def claimed(row: MessageRow, now: int, lease_id: str) -> MessageRow:
-    """Lease a wake for delivery and count the attempt.
+    """Lease a wake-up prompt for delivery and count the attempt.
 
-    This happens before any text is written to the endpoint.
+    This happens before any text is written to the agent's session.
     """
     return replace(
         row,
@@ -52,9 +52,9 @@ def claimed(row: MessageRow, now: int, lease_id: str) -> MessageRow:
 
 
 def put_back(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Release a wake's lease without counting the attempt.
+    """Release the lease on a wake-up prompt without counting the delivery attempt.
 
-    Use this when no text reached the endpoint.
+    Use this when no text reached the agent's session.
     """
     released = replace(
         row,
@@ -67,7 +67,10 @@ def put_back(row: MessageRow, now: int, reason: str) -> MessageRow:
 
 
 def written(row: MessageRow, now: int) -> MessageRow:
-    """Mark a wake as written: `injected` or `awaiting_ack`, depending on its acknowledgement mode."""
+    """Mark a wake-up prompt as delivered.
+
+    Its state becomes `awaiting_ack` if the agent must acknowledge it, and otherwise `injected`.
+    """
     released = replace(row, lease_id=None, lease_expires_at=None, next_attempt_at=None, updated_at=now)
     if row.ack_mode == "injected":
         return replace(released, state=states.INJECTED)
@@ -75,7 +78,7 @@ def written(row: MessageRow, now: int) -> MessageRow:
 
 
 def failed(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Schedule a retry after a failed attempt, or mark the wake as failed if no attempts are left."""
+    """Schedule a retry after a failed attempt, or mark the prompt as failed if no attempts are left."""
     released = replace(
         row,
         lease_id=None,
@@ -98,7 +101,7 @@ def unanswered(row: MessageRow, now: int) -> MessageRow:
 
 
 def acknowledged(row: MessageRow, now: int, source: str, by: str | None, note: str | None) -> MessageRow:
-    """Mark a wake as acknowledged, whatever its current state."""
+    """Mark a wake-up prompt as acknowledged, whatever its current state."""
     return replace(
         row,
         state=states.ACKNOWLEDGED,
@@ -118,7 +121,7 @@ def acknowledged(row: MessageRow, now: int, source: str, by: str | None, note: s
 
 
 def retried(row: MessageRow, now: int) -> MessageRow:
-    """Return a failed wake to `pending` and reset its attempt count."""
+    """Return a failed wake-up prompt to `pending` and reset its attempt count."""
     return replace(
         row,
         state=states.PENDING,
@@ -130,7 +133,10 @@ def retried(row: MessageRow, now: int) -> MessageRow:
 
 
 def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
-    """Move a wake to another endpoint, keeping its attempt count. A failed wake stays failed."""
+    """Reassign a wake-up prompt to another registered agent session, `endpoint`.
+
+    The attempt count is kept, and a failed prompt stays failed.
+    """
     moved = replace(
         row,
         endpoint_id=endpoint.endpoint_id,
@@ -148,9 +154,9 @@ def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
 
 
 def may_rebind_from(endpoint: EndpointRow | None, now: int, ttl_ms: int) -> bool:
-    """Return True if an endpoint's wakes may move to another endpoint.
+    """Return True if the prompts for an agent session (`endpoint`) may be reassigned to another.
 
-    They may move once the endpoint has ended, or has been stale for more than `ttl_ms`.
+    They may once the session has ended, or has been unreachable for more than `ttl_ms`.
     """
     if endpoint is None or endpoint.state in states.ENDED:
         return True

@@ -1,4 +1,4 @@
-"""The state machine for typing a wake into a program's input box.
+"""The state machine for typing a wake-up prompt into an agent's input box in a terminal.
 
 An attempt pastes the text, verifies that the box contains nothing else, presses Enter, and verifies that the
 text is gone. It performs no I/O: the caller supplies screens and timestamps and carries out each step.
@@ -17,7 +17,10 @@ from tessera.wake.states import Result
 
 
 class Action(Enum):
-    """The next action for the caller. After `WAIT`, the caller takes another snapshot."""
+    """The next step in typing a prompt into a terminal: paste the text, press Enter, or wait.
+
+    After `WAIT`, the caller captures the terminal's screen again.
+    """
 
     PASTE = "paste"
     ENTER = "enter"
@@ -34,11 +37,11 @@ class Snapshot:
 
 
 class TypingAttempt:
-    """One attempt to type and submit a wake.
+    """One attempt to paste a wake-up prompt into an agent's input box and submit it with Enter.
 
-    The wake counts as submitted once it disappears from the input box. A program may treat an Enter soon
+    The prompt counts as submitted once it disappears from the box. An agent program may treat an Enter soon
     after a paste as part of the paste. Enter is therefore repeated, with increasing delays, while the box
-    contains only the wake.
+    contains only the prompt.
     """
 
     def __init__(
@@ -84,9 +87,9 @@ class TypingAttempt:
         return Result(states.STAGED, "draft_before_wake" if presence == "mixed" else "composer_not_proven")
 
     def wait_us(self, now_us: int) -> int:
-        """Return how many microseconds to sleep after a `WAIT` action.
+        """Return how many microseconds to sleep before checking the terminal's screen again.
 
-        The sleep is shorter just after a paste. It never delays the first press of Enter.
+        The sleep is shorter just after the prompt was pasted, and when it is almost time to press Enter.
         """
         if self._entered_us is None and self._proven_us is not None:
             return max(0, min(POLL_US, self._proven_us + self._pause_us - now_us))
@@ -98,7 +101,7 @@ class TypingAttempt:
         return Result(states.NOT_READY if self._pasted_us is None else states.STAGED, reason)
 
     def done(self, step: Action, now_us: int) -> None:
-        """Record that the text was pasted or Enter was pressed."""
+        """Record that the caller has carried out `step`: pasting the prompt or pressing Enter."""
         if step is Action.PASTE:
             self._pasted_us, self._may_be_present = now_us, True
         else:

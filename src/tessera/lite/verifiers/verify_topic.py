@@ -1,19 +1,20 @@
-"""Verify an exported topic of lite claims: its order, its running hashes and its winners.
+"""Verify an exported log of Tessera task claims: its order, its hash chain and who won each task.
 
     python verify_topic.py ROWS [--last-hash HASH] [--payer ACCOUNT]... [--claims CLAIMS] [--secret SECRET]
 
-ROWS    A file with all of the topic's messages in a mirror node's format, either as JSON Lines or as JSON
-        with a "messages" list.
+ROWS    A file with all messages (rows) of one topic, from `tessera lite export ROLE` or from the Hedera
+        ledger's REST API. Either JSON Lines, or JSON with a "messages" list.
 HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
-ACCOUNT An account whose messages are valid. Default: all accounts.
+ACCOUNT A sender account whose messages are trusted. Default: all accounts.
 CLAIMS  A file from `tessera lite export ROLE --claims`. Each claim is compared with its message.
 SECRET  A file with the workspace's secret in hex, to check the ids in CLAIMS against the messages.
 
-Requires only Python. Exits with 0 if the topic is valid, 1 if it is not (see the line starting with
-FAILED), and 2 if the input is unusable (see the line starting with error).
+Requires only Python. Exits with 0 if the topic is valid, 1 if it is not (see the line starting with FAILED),
+and 2 if the input is unusable (see the line starting with error).
 
-A running hash is the SHA-384 of the previous hash, ten numbers and the message's own SHA-384, as serialized
-by Java's ObjectOutputStream. The first valid claim for a task and fencing token (a contest) wins.
+Each row has a running hash, computed as on Hedera: the SHA-384 of the previous hash, the row's metadata and
+the message's own SHA-384, as serialized by Java's ObjectOutputStream. Claims with the same task and fencing
+token form a contest, which the first valid claim wins.
 """
 
 from __future__ import annotations
@@ -143,7 +144,10 @@ def created_ns(stamp: str) -> int:
 
 
 def claim_of(row: Row, message: bytes) -> Row | None:
-    """Return the claim in a row, or None if the message is invalid or reached the log too late."""
+    """Parse a log message as a task claim, or return None if it is not a valid claim.
+
+    A claim that reached the log more than 180 seconds after its creation is not valid.
+    """
     chunk = row.get("chunk_info")
     if len(message) > 1024 or (chunk is not None and chunk["total"] != 1):
         return None
@@ -167,7 +171,10 @@ def claim_of(row: Row, message: bytes) -> Row | None:
 
 
 def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
-    """Compare a stored claim with the log, and raise `Failed` if they disagree."""
+    """Check a claim from the `--claims` file against the topic's messages.
+
+    Raises `Failed` if they disagree.
+    """
     name, proof = f"claim {claim['claim_id']}", claim["proof"]
     if proof is None:
         if claim["state"] in ("claimed", "missed"):

@@ -1,4 +1,7 @@
-"""File endpoints, for tests and for sandboxes that can only read files."""
+"""Deliver wake-up prompts by appending them to a file.
+
+This is for tests, and for sandboxed agents that can only read files.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,13 @@ from tessera.wake.states import Result
 
 
 class FileTarget(msgspec.Struct, frozen=True):
-    """The file that wakes are appended to."""
+    """The path of the file to which wake-up prompts are appended."""
 
     path: str
 
 
 class FileEndpoint:
-    """An endpoint that appends the text of each wake to a file and syncs the file."""
+    """Delivers each wake-up prompt by appending its text to a file and syncing the file."""
 
     def __init__(self, row: EndpointRow) -> None:
         self._path = Path(msgspec.json.decode(row.target, type=FileTarget).path)
@@ -43,7 +46,7 @@ class FileEndpoint:
         return None
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Append the wake's text to the file."""
+        """Append the wake-up prompt's text to the file."""
         if not await gate.typing() or gate.late():
             return Result(states.NOT_READY, "lease_lost")
         try:

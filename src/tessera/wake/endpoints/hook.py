@@ -1,7 +1,7 @@
-"""Command endpoints, which pass each wake to a command such as `codex queue`.
+"""Deliver each wake-up prompt by passing it to a command, such as `codex queue`.
 
-Nothing is typed, so a user's draft is never disturbed. The endpoint is live while the process that owns it is
-running. Once the command has accepted a wake, it is not run again for that wake.
+Nothing is typed into a terminal, so the user's own typing is never disturbed. Once the command has accepted a
+prompt, a retry does not pass that prompt to the command again.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from tessera.wake.states import Result
 
 
 class HookTarget(msgspec.Struct, frozen=True):
-    """The command to run for each wake, without a shell.
+    """The command to run for each wake-up prompt, without a shell.
 
     `{text}` and `{id}` in arguments are substituted. Without `{text}`, the text is passed on stdin.
     """
@@ -36,7 +36,10 @@ class HookTarget(msgspec.Struct, frozen=True):
 
 
 async def owner_liveness(row: EndpointRow) -> Liveness:
-    """Report an endpoint as live if the process that owns it is running, or if no process owns it."""
+    """Check whether the process registered as the agent session's owner is still running.
+
+    A session that was registered without an owner always counts as live.
+    """
     if row.owner_pid is None:
         return ALIVE
     same = await asyncio.to_thread(started, row.owner_pid) == row.owner_start
@@ -44,14 +47,14 @@ async def owner_liveness(row: EndpointRow) -> Liveness:
 
 
 class HookEndpoint:
-    """An endpoint that runs a command for each wake."""
+    """Delivers each wake-up prompt by running a command."""
 
     def __init__(self, row: EndpointRow) -> None:
         self._target = msgspec.json.decode(row.target, type=HookTarget)
         self._row = row
 
     async def identify(self) -> Liveness:
-        """Report the endpoint as live while its owner process runs."""
+        """Report the agent session as live until the process named at its registration exits."""
         return await owner_liveness(self._row)
 
     async def ready(self, message: MessageRow) -> str | None:
@@ -62,10 +65,10 @@ class HookEndpoint:
         return None
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Run the command for a wake. Exit code 0 means that the wake was written.
+        """Pass a wake-up prompt to the command. Exit code 0 means that the prompt was delivered.
 
-        If an earlier attempt already queued the wake, the command is skipped and the service waits for the
-        acknowledgement again.
+        If the command accepted the prompt in an earlier attempt, it is not run again, and this attempt
+        succeeds.
         """
         message = delivery.message
         if delivery.typed_before and delivery.written_before:

@@ -1,4 +1,4 @@
-"""The interface that every kind of endpoint implements."""
+"""The interface that every method of delivering wake-up prompts to an agent implements."""
 
 from __future__ import annotations
 
@@ -26,29 +26,33 @@ class Gate(Protocol):
     """Tells a delivery attempt, before each step, whether it still holds its lease and may continue."""
 
     async def typing(self) -> bool:
-        """Record that typing is about to start. Return False if the lease was lost and delivery must stop."""
+        """Record that this attempt is about to write the wake-up prompt to the agent's session.
+
+        Return False if the attempt has lost its lease on the prompt. Delivery must then stop.
+        """
 
     async def typed(self) -> bool:
-        """Record that the text was typed.
+        """Record that this attempt has written the wake-up prompt to the agent's session.
 
-        Return False if the lease was lost and Enter must not be pressed.
+        Return False if the attempt has lost its lease on the prompt. In a terminal, Enter must then not be
+        pressed.
         """
 
     def late(self) -> bool:
-        """Return True if the lease may expire before another step completes."""
+        """Return True if the delivery attempt's lease is too close to expiry to write anything more."""
 
 
 class Endpoint(Protocol):
-    """A destination that wakes can be written to."""
+    """A destination for wake-up prompts, such as an agent's terminal, a command or a file."""
 
     async def identify(self) -> Liveness:
-        """Check that the registered target still exists and has not been replaced."""
+        """Check that the registered terminal, process or file still exists and has not been replaced."""
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return why the wake cannot be written now, or None if it can.
+        """Return why the agent cannot receive the wake-up prompt `message` now, or None if it can.
 
         Asking does not use up a delivery attempt.
         """
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Make one attempt to write the wake to the endpoint and submit it to the agent."""
+        """Make one attempt to deliver a wake-up prompt to the agent."""

@@ -1,7 +1,7 @@
-"""Pseudo-terminal (pty) endpoints, for agents that were started with `tessera wake run`.
+"""Deliver wake-up prompts to agents that `tessera wake run` started in a pseudo-terminal (pty).
 
-That process, the wrapper, sees all of the terminal's input and output. The service sends it each wake. The
-wrapper decides whether typing is safe, and then types the wake.
+The `wake run` process, called the wrapper, sees all of the terminal's input and output. The service sends
+each prompt to the wrapper, which types it into the terminal if that is safe.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class WrapperConnection:
 
 
 class PtyEndpoint:
-    """An endpoint that delivers through a `wake run` wrapper."""
+    """Delivers wake-up prompts through the `tessera wake run` process that started the agent."""
 
     def __init__(self, row: EndpointRow, wrappers: dict[str, WrapperConnection]) -> None:
         self._endpoint_id = row.endpoint_id
@@ -68,9 +68,9 @@ class PtyEndpoint:
         return ALIVE if self._endpoint_id in self._wrappers else Liveness(states.STALE, "not_connected")
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Ask the `wake run` process whether the wake can be typed now.
+        """Ask the `wake run` process whether it can type a wake-up prompt into its terminal now.
 
-        Return None if so, or else the reason.
+        Return None if so, or else the reason why not.
         """
         wrapper = self._wrappers.get(self._endpoint_id)
         if wrapper is None:
@@ -84,7 +84,7 @@ class PtyEndpoint:
         return None if reason is None else str(reason)
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Send the wake's text to the `wake run` process for typing, and return the reported outcome."""
+        """Have the `wake run` process type a wake-up prompt, and return the outcome that it reports."""
         wrapper = self._wrappers.get(self._endpoint_id)
         message = delivery.message
         if wrapper is None:

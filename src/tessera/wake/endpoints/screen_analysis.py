@@ -1,6 +1,7 @@
-"""Screen analysis that decides whether a wake can be typed, and whether a typed wake is in the input box.
+"""Analyze a terminal's screen to find an agent's input box and what the box contains.
 
-Both tmux and pty endpoints use these pure functions. They recognize an input box by these conventions:
+The tmux and pty endpoints use these pure functions before and after typing a wake-up prompt. They recognize
+an input box by these conventions:
 
 - The box starts with a prompt symbol. In Claude Code a no-break space follows it, or a plain space in menus.
 - Suggested text is faint, and typed text is not.
@@ -158,14 +159,14 @@ def why_not(screen: Screen, style: PromptStyle) -> str | None:
 
 
 def presence(screen: Screen, style: PromptStyle, message_id: str, texts: tuple[str, ...]) -> Presence:
-    """Determine whether a wake is in the input box.
+    """Determine whether the wake-up prompt `message_id` is in the agent's input box on `screen`.
 
-    - `alone`: the box contains the wake and nothing else.
-    - `mixed`: the box also contains other text, or shows only part of the wake so far.
-    - `absent`: the wake is not in the box.
+    - `alone`: the box contains the prompt and nothing else.
+    - `mixed`: the box also contains other text, or shows only part of the prompt so far.
+    - `absent`: the prompt is not in the box.
 
-    `texts` are the forms in which the wake may have been typed. A long wake is also recognized if the
-    application shows a paste placeholder instead, or if the start of the wake has scrolled off screen.
+    `texts` are the forms in which the prompt may have been typed. A long prompt is also recognized if the
+    application shows a paste placeholder instead, or if its start has scrolled off screen.
     """
     caret = _caret(screen)
     if caret is None or caret[1] >= len(screen.rows):

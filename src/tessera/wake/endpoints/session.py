@@ -1,8 +1,8 @@
-"""Session endpoints, which deliver through an agent program's own message channel instead of typing.
+"""Deliver wake-up prompts through an agent program's own socket, queue or server, without typing.
 
-A wake is sent only while the session is idle, so that the wake starts a new agent turn. Until then the wake
-stays in the durable store, where it cannot be lost if the program exits. A wake that the session may already
-have received is never sent again.
+A prompt is sent only while the session is idle, so that it starts a new agent turn. Until then the prompt
+stays in the durable store, where it cannot be lost if the agent program exits. A prompt that the session may
+already have received is never sent again.
 
 Why: docs/decisions/messages.md#native-channels-first
 """
@@ -21,20 +21,19 @@ from tessera.wake.states import Result
 
 
 class SessionEndpoint:
-    """An endpoint that sends wakes through an agent program's own message channel, instead of typing them.
+    """Delivers wake-up prompts through an agent program's own message channel, without typing.
 
-    It serves two kinds of agent session: those that the service discovered, and those that run in an attached
-    terminal.
+    The agent's session may have been found automatically, or may run in a terminal that the user registered.
     """
 
     def __init__(self, row: EndpointRow, session: Session | None, sessions: LiveSessions) -> None:
         self._row, self._session, self._sessions = row, session, sessions
 
     async def identify(self) -> Liveness:
-        """Return whether the endpoint is live, stale or ended.
+        """Check whether the agent's session still exists.
 
-        It is live if its session was found. It is stale if the session is missing but its process has not
-        ended.
+        The result is `live` if `session` was found by the last scan. Otherwise it is `stale` while the
+        agent's process is running, and `gone` once that process has exited.
         """
         if self._session is not None:
             return ALIVE
@@ -42,7 +41,7 @@ class SessionEndpoint:
         return liveness if liveness.state in states.ENDED else Liveness(states.STALE, "session_not_found")
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return None if the session can receive a wake now, or else the reason why it cannot.
+        """Return None if the session can receive a wake-up prompt now, or else the reason why it cannot.
 
         A session whose status is unknown counts as idle.
         """
@@ -54,7 +53,7 @@ class SessionEndpoint:
         return {"busy": states.BUSY, "blocked": states.BLOCKED}.get(session.status)
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Send the wake to the session, unless an earlier attempt may already have delivered it."""
+        """Send a wake-up prompt to the session, unless an earlier attempt may have delivered it."""
         message = delivery.message
         session = await self._current()
         if session is None:

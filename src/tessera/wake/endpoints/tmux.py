@@ -1,7 +1,7 @@
-"""Endpoints for tmux panes.
+"""Deliver wake-up prompts by pasting them into a tmux pane.
 
-A wake's text and the Enter key are sent as two separate pastes. Enter is sent only after the screen shows
-nothing but the wake in the input box.
+A prompt's text and the Enter key are sent as two separate pastes. Enter is sent only after the screen shows
+nothing but that text in the agent's input box.
 
 Pane ids restart with each tmux server. A pane is therefore identified by its id and PID, together with the
 server's socket, PID and start time. The server checks this identity in the same command queue as each paste,
@@ -138,7 +138,7 @@ def _now_us() -> int:
 
 
 class TmuxEndpoint:
-    """An endpoint that pastes wakes into a tmux pane."""
+    """Delivers wake-up prompts by pasting them into the tmux pane that an agent runs in."""
 
     def __init__(self, row: EndpointRow, runtime: Runtime) -> None:
         self._target = msgspec.json.decode(row.target, type=TmuxTarget)
@@ -148,7 +148,11 @@ class TmuxEndpoint:
         self._style = PromptStyle(promptless=self._target.promptless, shell=self._target.allow_shell)
 
     async def identify(self) -> Liveness:
-        """Report the endpoint as live while the same pane exists and is not running a shell."""
+        """Check that the registered tmux pane still exists and has not been replaced.
+
+        The result is `stale` while a shell is in the pane's foreground, unless `allow_shell` is set. A shell
+        would execute pasted text as a command.
+        """
         try:
             seen = await self._capture()
         except Gone as gone:
@@ -162,9 +166,9 @@ class TmuxEndpoint:
         return ALIVE
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return None if the wake can be typed now, or else the reason why not.
+        """Return None if the wake-up prompt `message` can be pasted now, or else the reason why not.
 
-        The input box must be empty or contain only this wake.
+        The agent's input box must be empty, or contain only this prompt from an earlier attempt.
         """
         try:
             seen = await self._capture()
@@ -178,10 +182,10 @@ class TmuxEndpoint:
         return reason
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Paste the wake, check that it is in the input box, press Enter and confirm that it was submitted.
+        """Paste a wake-up prompt into the agent's input box, press Enter and confirm the submission.
 
-        A retry first checks what earlier attempts left behind. If the wake is still in the input box, only
-        Enter is pressed. If the wake may already have been submitted, it is typed again and labelled as a
+        A retry first checks what earlier attempts left behind. If the prompt is still in the input box, only
+        Enter is pressed. If the prompt may already have been submitted, it is typed again and labelled as a
         repeat.
         """
         typing = False
@@ -281,7 +285,7 @@ class TmuxEndpoint:
         return seen
 
     async def _press(self, step: Action, text: str, seen: PaneSnapshot) -> bool:
-        """Paste the wake's text or an Enter, depending on `step`, and return True on success.
+        """Paste `text` or an Enter into the pane, depending on `step`, and return True on success.
 
         The tmux server checks three things first: the pane has not been replaced, it accepts input, and its
         cursor has not moved since the snapshot `seen`. The checks and the paste run in a single tmux call.

@@ -1,1 +1,1 @@
-"""Finding live agent sessions and delivering wakes to them, with one module per agent program."""
+"""Find live agent sessions and deliver wake-up prompts to them. One module per agent program."""

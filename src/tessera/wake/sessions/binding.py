@@ -1,4 +1,4 @@
-"""The store operation that assigns each live session to an endpoint."""
+"""Assign each discovered agent session an endpoint: a stored destination for wake-up prompts."""
 
 from __future__ import annotations
 
@@ -32,14 +32,15 @@ class _Step(NamedTuple):
 
 
 def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
-    """Assign sessions to endpoints and return the endpoint ids, keyed by session name.
+    """Give each discovered agent session an endpoint (a stored destination for wake-up prompts).
 
-    A session that runs inside an attached terminal uses that terminal's endpoint. Any other session gets its
-    own endpoint if it accepts messages, runs in a known repository and was not detached by the user.
+    Return the endpoint ids, keyed by session name. A session that runs inside a registered terminal shares
+    that terminal's endpoint. Any other session gets a separate endpoint if it accepts messages, runs in a
+    known repository and was not detached by the user.
 
-    Every call also moves the wakes that are left on the session's ended endpoints. Doing that only for a new
-    endpoint would miss some: `claude --continue` reports a temporary session id before the resumed one, and a
-    wake cannot move while it is leased.
+    Unfinished prompts on a session's earlier endpoints move to its current endpoint. Every call does this,
+    not only the first, for two reasons. A prompt cannot move during a delivery attempt. And `claude
+    --continue` reports a temporary session id at first, so the earlier endpoints are recognized only later.
     """
     # Of several sessions in one terminal, the outermost comes first.
     found = sorted(found, key=lambda entry: len(entry.ancestry))
@@ -104,11 +105,11 @@ def _process_of(row: EndpointRow) -> int | None:
 
 
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
-    """Return True if wakes for `terminal` should go directly to the agent session that runs in it.
+    """Return True if prompts for `terminal` may use the agent's own message channel instead.
 
-    They should for a tmux or pty endpoint, but not for a command or file endpoint that the user chose. A
-    command endpoint named after the session is an exception: an older version of Tessera registered it for
-    Codex, so the user did not choose it.
+    This is allowed for tmux and pty endpoints, where it avoids typing. It is also allowed for a command
+    endpoint named after the session, which Tessera's Codex hook registered. Any other command or file
+    endpoint was chosen by the user, so it is used as registered.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
@@ -118,7 +119,10 @@ def _is_process(row: EndpointRow, session: Session) -> bool:
 
 
 def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
-    """Build the row for a session's own endpoint."""
+    """Build the endpoint row for an agent session that runs outside any registered terminal.
+
+    `same` is the existing row for the session's process, if any. It is updated instead of replaced.
+    """
     target = json_text({name: getattr(session, name) for name in _TARGET_FIELDS})
     if same is not None:
         return replace(same, name=session.name, target=target)
@@ -163,9 +167,10 @@ def _step(
 
 
 def _write(tx: Transaction, step: _Step) -> None:
-    """End the session's old endpoints, save its current endpoint, and move the wakes in `step` to it.
+    """Apply the database writes that `step` plans for one agent session.
 
-    A wake is not moved if this agent process may already have received it.
+    Mark the session's old endpoints (registrations) as replaced, save its current endpoint, and reassign the
+    wake-up prompts in `step.moving` to the current endpoint.
     """
     endpoint_id = step.endpoint.endpoint_id
     for row in step.ending:

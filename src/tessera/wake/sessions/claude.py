@@ -84,10 +84,10 @@ def _is_own_socket(path: object) -> bool:
 
 
 async def deliver(session: Session, message_id: str, text: str) -> Result:
-    """Write a wake to the session's socket.
+    """Write a wake-up prompt to the Claude Code session's socket.
 
-    The wake has priority `later`, so a busy agent finishes its current turn and handles the wake in a new
-    one. With priority `next`, the wake would join the current turn.
+    The prompt has priority `later`, so a busy agent finishes its current turn and handles the prompt in a new
+    one. With priority `next`, the prompt would join the current turn.
     """
     line = {
         "msgV": 1,
@@ -101,7 +101,7 @@ async def deliver(session: Session, message_id: str, text: str) -> Result:
 
 
 def _uuid(message_id: str) -> str:
-    """Derive a stable UUID (version 8, RFC 9562) from a wake's id."""
+    """Derive a stable UUID (version 8, RFC 9562) from a wake-up prompt's id."""
     digest = hashlib.sha256(message_id.encode()).hexdigest()
     return f"{digest[:8]}-{digest[8:12]}-8{digest[13:16]}-8{digest[17:20]}-{digest[20:32]}"
 

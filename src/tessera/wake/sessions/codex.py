@@ -184,10 +184,10 @@ def _queue(session: Session, text: str) -> Result:
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
-    """Return the ids in `message_ids` that appear in the session's transcript.
+    """Return the wake-up prompt ids in `message_ids` that appear in the session's transcript.
 
-    A wake may be missing from the transcript because Codex has paused its queue. In that case, also tell
-    Codex to process the wake.
+    This call can have a side effect. Codex pauses its own message queue after an interruption, and if one of
+    the other prompts is stuck there, Codex is told to start on it.
     """
     wanted = set(message_ids)
     found = await asyncio.to_thread(_delivered, session, wanted)
@@ -202,9 +202,9 @@ def _delivered(session: Session, message_ids: set[str]) -> set[str]:
 
 
 async def _release_held(session: Session, message_ids: set[str]) -> None:
-    """Tell Codex to process a wake that is stuck in a paused queue.
+    """Make Codex start on a wake-up prompt that is stuck in Codex's own message queue.
 
-    When the agent is interrupted, Codex pauses the queue until the user sends a message. If the queue also
+    When the agent is interrupted, Codex pauses that queue until the user sends a message. If the queue also
     contains the user's own messages, this function leaves it paused.
     """
     held = await asyncio.to_thread(_held, session, message_ids)
@@ -215,10 +215,10 @@ async def _release_held(session: Session, message_ids: set[str]) -> None:
 
 
 def _held(session: Session, message_ids: set[str]) -> str | None:
-    """Return Codex's own id for a wake that is stuck in its queue, or None.
+    """Return Codex's id for a wake-up prompt that is stuck in Codex's message queue, or None.
 
-    A wake is stuck if it is first in the queue, the queue holds only wakes, and the conversation is idle.
-    Only the wakes in `message_ids` are considered.
+    A prompt is stuck if it is first in the queue, the queue holds only wake-up prompts, and the conversation
+    is idle. Only the prompts in `message_ids` are considered.
     """
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":

@@ -42,7 +42,7 @@ def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]) -> str | None:
-    """Register an endpoint that sends wakes to this session with `codex queue`, and return the endpoint's id.
+    """Register a Codex session to get wake-up prompts through `codex queue`. Return its endpoint id.
 
     The command uses the session's executable, configuration directory and PATH.
 

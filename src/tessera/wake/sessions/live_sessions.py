@@ -121,7 +121,7 @@ class LiveSessions:
         )
 
     def troubles(self, repo: str) -> str:
-        """Describe why a repository's sessions cannot receive wakes, or return an empty string."""
+        """Describe why agent sessions in `repo` cannot receive wake-up prompts, or return ""."""
         return " ".join(
             f"{entry.session.program} in {entry.session.folder}: {explained(entry.session.trouble)}"
             for entry in self._found.values()

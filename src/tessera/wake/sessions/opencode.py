@@ -1,10 +1,10 @@
-"""opencode sessions, reached through the HTTP server of a terminal started with `--port`.
+"""Sessions of the opencode agent program, which runs an HTTP server if started with `--port`.
 
-The server (documented at `/doc`) lists all conversations in the working directory, but does not say which
-conversation the terminal shows. A session therefore represents the terminal.
+The server (documented at `/doc`) lists all conversations in the working directory, but does not say which one
+is on screen. A session therefore represents one opencode process and its terminal, not a conversation.
 
-A wake goes to the conversation used most recently since the terminal started. If no conversation has been
-used, the wake starts a new conversation and the terminal switches to it.
+A wake-up prompt goes to the conversation used most recently since the process started. If none has been used,
+the prompt starts a new conversation and opencode switches to it.
 """
 
 from __future__ import annotations
@@ -101,9 +101,10 @@ class _Health(msgspec.Struct, frozen=True):
 
 
 def find(homes: Iterable[Path]) -> list[Session]:
-    """Return a session for each open opencode terminal, even if it runs no server.
+    """Return a session for each interactive opencode process.
 
-    Processes that run a subcommand without a terminal interface are skipped.
+    A process started without `--port` cannot receive prompts. It is still returned, with `trouble` set.
+    Non-interactive subcommands such as `opencode run` are skipped.
     """
     wanted = set(homes)
     found = []
@@ -222,7 +223,7 @@ def _taken(session: Session, message_ids: set[str]) -> set[str]:
 
 
 def last_messages(session: Session) -> tuple[Status, list[Any]]:
-    """Return the terminal's status and the raw JSON of its conversation's latest messages."""
+    """Return the session's status, and the latest messages of its conversation as raw JSON."""
     try:
         status, current = _status(session.address), _current_conversation(session)
         path = f"/session/{current}/message?limit={MESSAGES}"

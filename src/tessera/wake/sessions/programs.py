@@ -1,4 +1,4 @@
-"""The module that finds each agent program's sessions and delivers wakes to them."""
+"""A table from each agent program's name to the module that finds and prompts its sessions."""
 
 from __future__ import annotations
 

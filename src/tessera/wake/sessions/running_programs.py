@@ -25,7 +25,8 @@ def processes(program: str) -> list[psutil.Process]:
 def _is_confined(process: psutil.Process) -> bool:
     """Return True if a process is in a Linux sandbox that this process is not in.
 
-    Delivering a wake would run its executable or use its files, and so let it act outside the sandbox.
+    Such a process must not be sent prompts. Delivery runs the process's executable or uses its files from
+    outside the sandbox, which would give the process a way to escape.
     """
     if sys.platform != "linux":
         return False
@@ -38,7 +39,7 @@ def _is_confined(process: psutil.Process) -> bool:
 
 
 def _is_restricted(process: Path) -> bool:
-    """Return True if a process has given up gaining privileges, which every sandbox requires."""
+    """Return True if a process has Linux's `NoNewPrivs` flag, which sandboxes set."""
     return b"\nNoNewPrivs:\t1" in (process / "status").read_bytes()
 
 

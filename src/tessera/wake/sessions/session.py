@@ -34,13 +34,16 @@ class Session:
 
     @property
     def name(self) -> str:
-        """The name of the session's endpoint."""
+        """A unique name for the session, such as `claude SESSION_ID`."""
         return f"{self.program} {self.session_id}"
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A discovered session, with its repository and parent processes. These determine its endpoint."""
+    """A running agent session, with the repository that it works in and its parent processes.
+
+    The parent processes show whether the session runs in a terminal that is already registered.
+    """
 
     session: Session
     repo: str | None  # None if the session is outside all repositories known to gita.
@@ -61,19 +64,19 @@ class Program(Protocol):
         """
 
     async def deliver(self, session: Session, message_id: str, text: str) -> Result:
-        """Make one attempt to send a wake to the session. `text` already has its header and closing line.
+        """Make one attempt to send a wake-up prompt to the session. `text` is already formatted.
 
         Failures of the agent program are returned as outcomes, not raised:
 
-        - `written`: the program received the text.
-        - `not_ready`: the program definitely did not receive it.
-        - `staged`: the program may have received it, so it is never sent to this session again.
+        - `written`: the agent program received the text.
+        - `not_ready`: it definitely did not receive the text.
+        - `staged`: delivery is uncertain. To avoid a duplicate, the text is not sent to this session again.
         - `gone`: the session has ended.
         """
 
     async def taken(self, session: Session, message_ids: Iterable[str]) -> set[str]:
-        """Return the ids in `message_ids` of the wakes that the agent's model has received.
+        """Return the ids in `message_ids` of the wake-up prompts that the agent has received.
 
-        The evidence is the program's own record, such as a transcript. Returns an empty set if the program
-        keeps none. The service calls this repeatedly until the wakes are acknowledged.
+        The evidence is the agent program's own record, such as Claude Code's transcript. Returns an empty set
+        if there is no such record. The service calls this repeatedly until the prompts are acknowledged.
         """

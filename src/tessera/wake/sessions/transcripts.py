@@ -1,4 +1,4 @@
-"""Detection of delivered wakes in a session's transcript."""
+"""Search an agent session's transcript for the wake-up prompts that the agent has received."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from tessera.wake.message_text import mentioned
 
 
 def delivered_ids(path: Path) -> list[str]:
-    """Return the wake ids near the end of a JSON Lines transcript, in order and without duplicates.
+    """Return the ids of the wake-up prompts near the end of an agent's JSON Lines transcript.
 
-    Entries that only record a message being queued are ignored.
+    The ids are in order, without duplicates. Entries that only record a message being queued are ignored.
     """
     found: dict[str, None] = {}
     for line in _last_lines(path):
