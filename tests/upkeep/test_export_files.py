@@ -112,7 +112,7 @@ def test_a_key_without_the_store_scope(source: Tessera, store: Tessera) -> None:
     def limited(opened: Tessera) -> Tessera:
         return opened.as_key(opened.issue_key(scopes=["admin"]).key)
 
-    with pytest.raises(Forbidden, match="store scope: use one, or export the queues by name"):
+    with pytest.raises(Forbidden, match="`store` scope: use such a key, or export the queues by name"):
         next(limited(source).export())
     assert list(limited(store).export(records=False))[-1]["left_out"] == {}  # there is nothing to leave out
     lines = list(limited(source).export(records=False))
@@ -120,7 +120,7 @@ def test_a_key_without_the_store_scope(source: Tessera, store: Tessera) -> None:
     imported = limited(store).import_lines(source.export())
     assert imported.passed_over == dict.fromkeys(
         ("feed news", "bucket docs", "all blobs", "object docs/a"),
-        "this operation needs an API key with the store scope",
+        "this operation needs an API key with the `store` scope",
     )
 
 

@@ -27,7 +27,7 @@ class Chunk(Struct, frozen=True):
 
 
 class StagedBlob(Struct, frozen=True):
-    """A request to publish staged bytes as a blob."""
+    """A request to turn a finished upload into a readable blob."""
 
     blob: PutBlob
     staged: Staged
@@ -75,7 +75,7 @@ def add_chunk(tx: Transaction, runtime: Runtime, request: Chunk) -> str:
 
 
 def publish_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: StagedBlob) -> Blob:
-    """Atomically publish staged bytes as a blob."""
+    """Atomically turn the chunks of a finished upload into a readable blob."""
     grants.require_store_scope(caller)
     publication = stored_blobs.prepare(tx, request.staged)
     runtime.reach("publish_blob.read")

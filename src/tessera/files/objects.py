@@ -41,7 +41,7 @@ from tessera.storage.port import Transaction
 
 
 class StagedVersion(Struct, frozen=True):
-    """A request to publish staged bytes as a new version of an object."""
+    """A request to make a finished upload the new version of an object."""
 
     object: PutObject
     staged: Staged
@@ -82,7 +82,7 @@ def check_put(tx: Transaction, runtime: Runtime, caller: Caller, request: PutObj
 
 
 def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: StagedVersion) -> ObjectMeta:
-    """Atomically publish staged bytes as an object's next version, if the expected version matches."""
+    """Atomically make a finished upload the object's next version, if the expected version matches."""
     grants.require_store_scope(caller)
     put, staged = request.object, request.staged
     bucket = require_bucket(tx, put.bucket)

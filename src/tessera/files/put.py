@@ -1,7 +1,8 @@
 """Multi-transaction uploads: `put_blob` and `put_object`.
 
-Content is staged one chunk per transaction and then published in one short transaction. If the caller
-provides the hash and the store already has an intact copy, nothing is staged.
+Content is first staged: stored in hidden chunks, one per transaction. One short transaction then publishes
+it, which makes it visible to readers. If the caller provides the hash and the store already has an intact
+copy, nothing is staged.
 
 See docs/decisions/files-and-search.md#uploads-are-staged-in-chunks.
 """
@@ -51,7 +52,10 @@ def put_object(request: PutObject, sha256: str | None = None) -> Operation[Objec
 
 
 def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str | None) -> Operation[Any]:
-    """Stage the content unless it is already stored, then publish it. On failure, discard the upload."""
+    """Store the content in chunks, then run the `publish` operation to make it visible to readers.
+
+    No chunks are written if `sha256` names an intact blob. On failure, the upload is discarded.
+    """
     upload = Upload(partial(VerbStep, _STAGE))
     try:
         status = _NOT_STORED if sha256 is None else (yield ReadStep(_BLOB_STATUS, BlobRef(sha256)))
@@ -72,7 +76,8 @@ def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str
 class Upload:
     """An upload in progress, with its chunk count, size and running hash.
 
-    `stage_step` returns the step that stores a chunk, after checking the caller's permission.
+    `stage_step` takes a chunk and returns the write transaction that checks the caller's permission and
+    stores the chunk.
     """
 
     def __init__(self, stage_step: Callable[[blobs.Chunk], VerbStep]) -> None:
@@ -83,7 +88,7 @@ class Upload:
         self._digest = hashlib.sha256()
 
     def stage(self, sha256: str | None) -> Operation[str]:
-        """Read the whole body, stage it in fixed-size chunks, and return its hash."""
+        """Read the whole request body, store it in fixed-size chunks, and return its hash."""
         buffer, received = bytearray(), 0
         while piece := (yield TakeBytes()):
             received += len(piece)
@@ -101,7 +106,7 @@ class Upload:
         return sha256 or self._digest.hexdigest()
 
     def staged(self, sha256: str, damaged: str | None) -> Staged:
-        """Describe the finished upload, so that the next step can publish it as a blob."""
+        """Return the finished upload's hash, size and id, which are needed to turn it into a blob."""
         return Staged(sha256, self._size, self._chunks, self.name, damaged)
 
     def discard(self) -> Operation[None]:

@@ -28,10 +28,10 @@ log = logger("tessera.blobs")
 
 
 class Staged(Struct, frozen=True):
-    """Uploaded content that is ready to publish.
+    """A finished upload that is stored in chunks but is not yet visible to readers.
 
     `upload` is None if the content is empty or was already stored. If the store has a corrupt copy of the
-    content, `damaged` is that copy's upload id. Publishing replaces the corrupt copy.
+    content, `damaged` is that copy's upload id. Publishing the new upload replaces the corrupt copy.
     """
 
     sha256: str
@@ -42,7 +42,7 @@ class Staged(Struct, frozen=True):
 
 
 class Publication(Struct, frozen=True):
-    """The data needed to publish a blob, read before the transaction's first write.
+    """The data needed to turn an upload into a blob, read before the transaction's first write.
 
     `staged` is the uploaded content. `known` is the existing blob with the same hash, if any.
     """
@@ -80,7 +80,7 @@ def content(tx: Transaction, sha256: str, range_header: str | None) -> Content:
 
 
 def content_of(tx: Transaction, blob: BlobRow, range_header: str | None) -> Content:
-    """Return the verified content of a blob whose row was read, or the part that a `Range` header selects."""
+    """Return the verified content of `blob`, or the part of it that `range_header` selects."""
     part = parse_range(range_header, blob.size)
     first, length = part or (0, blob.size)
     return Content(
@@ -100,7 +100,10 @@ def intact(tx: Transaction, blob: BlobRow) -> bool:
 
 
 def prepare(tx: Transaction, staged: Staged) -> Publication:
-    """Read the rows needed to publish staged content. Raises `Unavailable` if the upload has expired."""
+    """Read the rows that `publish` needs to turn a finished upload into a blob.
+
+    Raises `Unavailable` if the upload has expired.
+    """
     blob: BlobRow | None = tx.one("blob_named", sha256=staged.sha256)
     require_complete(tx, staged)
     if staged.upload is None and blob is None and staged.size:
@@ -156,8 +159,8 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
 def sweep(tx: Transaction, runtime: Runtime) -> int:
     """Delete a few chunks of an expired upload.
 
-    This runs as a background maintenance step. Such steps return the number of tasks that they handled, so
-    this one always returns 0.
+    This is a background maintenance step, and must return the number of tasks that it handled. It handles no
+    tasks, so it always returns 0.
     """
     upload: UploadRow | None = tx.one("upload_left_behind", now=tx.now)
     if upload is None:
@@ -175,7 +178,7 @@ def sweep(tx: Transaction, runtime: Runtime) -> int:
 
 
 def upload_expired() -> Unavailable:
-    """Build the error for an upload that expired before it was published."""
+    """Build the error for an upload that expired before it was complete."""
     return Unavailable("the upload expired before it was complete: send the content again", definite=True)
 
 

@@ -1,7 +1,7 @@
-"""Work out which tasks wait for which, and the order in which a single agent gets them.
+"""Compute the dependency graph of a plan's tasks, and the order in which one agent runs them.
 
-Each item has two nodes: its start, which its parts wait for, and its end, which waits for its parts. So a
-phase that follows another is one edge, however many items the two have.
+Each item has a start node and an end node. Its children wait for its start, and its end waits for its
+children. A dependency between two groups is therefore a single edge, regardless of their size.
 """
 
 from __future__ import annotations
@@ -24,7 +24,11 @@ _Node = tuple[int, bool]  # an item's index, and whether this is its end
 
 @dataclass(eq=False)
 class Step:
-    """A task, or a join: a step without work, which stands for more dependencies than a task can have."""
+    """A task in the dependency graph, with the steps that it waits for.
+
+    If `is_join` is True, the task does no work and only waits for its dependencies. Joins let an item wait
+    for more tasks than the per-task dependency limit allows.
+    """
 
     item: Item  # for a join, the first item that needs it
     after: Sequence[Step]
@@ -32,9 +36,9 @@ class Step:
 
 
 def steps_of(plan: Plan) -> list[Step]:
-    """Return the steps of a plan's open items: dependencies first, then by priority, then in file order.
+    """Return the tasks to create for a plan, sorted by dependencies, then priority, then file order.
 
-    Raise `InvalidRequest` for a cycle, or for a reference that cannot be resolved.
+    Raises `InvalidRequest` for a cycle, or for a reference that cannot be resolved.
     """
     sources = _edges(plan)
     steps: list[Step] = []
@@ -57,7 +61,7 @@ def steps_of(plan: Plan) -> list[Step]:
 
 
 def _edges(plan: Plan) -> dict[_Node, list[_Node]]:
-    """Return the nodes that each node waits for."""
+    """Build the dependency graph: map each item's start and end nodes to the nodes they wait for."""
     index = {item: number for number, item in enumerate(plan.items)}
     sources: dict[_Node, list[_Node]] = defaultdict(list)
     for item, after in references.resolve(plan).items():
@@ -71,7 +75,11 @@ def _edges(plan: Plan) -> dict[_Node, list[_Node]]:
 
 
 def _in_order(items: Sequence[Item], sources: dict[_Node, list[_Node]]) -> list[_Node]:
-    """Sort the nodes that follow open work. The others delay nothing, so a cycle among them is harmless."""
+    """Topologically sort the end nodes of open items, and all nodes that depend on them.
+
+    Raises `InvalidRequest` for a cycle among these nodes. Other nodes delay no task, so their cycles are
+    ignored.
+    """
     targets: dict[_Node, list[_Node]] = defaultdict(list)
     for node, earlier in sources.items():
         for source in earlier:
@@ -120,7 +128,11 @@ def _cycle_error(items: Sequence[Item], sources: dict[_Node, list[_Node]], stuck
 def _joined(
     item: Item, after: Sequence[Step], joins: dict[tuple[Step, ...], Step], steps: list[Step]
 ) -> Sequence[Step]:
-    """Return a single join that waits for all of `after`. Add the joins that are new to `steps`."""
+    """Combine the dependencies in `after` into one join (a task that only waits), returned in a list.
+
+    Joins are nested as needed to respect the dependency limit. `joins` caches them for reuse, and newly
+    created joins are appended to `steps`.
+    """
     while len(after) > 1:
         size = DEPENDENCIES_PER_TASK_MAX
         groups = [tuple(after[start : start + size]) for start in range(0, len(after), size)]
@@ -141,7 +153,10 @@ def _without_unused_joins(steps: Sequence[Step]) -> list[Step]:
 
 
 def _chained(steps: Iterable[Step]) -> list[Step]:
-    """Make each task wait for the one before it, which implies all its other dependencies."""
+    """Make the tasks run one at a time, by giving each the previous task as its only dependency.
+
+    `steps` must already be in dependency order. Join steps are dropped.
+    """
     chained: list[Step] = []
     for step in steps:
         if not step.is_join:

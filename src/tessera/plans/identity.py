@@ -1,7 +1,8 @@
-"""The identity of an item, from which its task gets its id.
+"""Derive a stable task id for each item of a plan.
 
-It consists of the file, the headings, the parents and the title. The box, the line, the body and the
-dependencies are not part of it. Changing how it is computed would run finished tasks again.
+The id is a hash of the item's file, headings, parents and title. Checking the checkbox, moving the item to
+another line, or editing its body or dependencies does not change the id. Changing this computation would make
+finished tasks run again.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _DECORATION: Final = re.compile(r"\(\d+/\d+\)|[*_`:\u2600-\u27bf\ufe0f\U0001f300
 
 
 class Source(Struct, frozen=True, omit_defaults=True):
-    """The item that a task was made from. It is stored in the task's brief."""
+    """Identifies the plan item that a task was created from. Stored in `brief`, the task's input."""
 
     id: str
     file: str  # relative to its repository, or else absolute; empty for a pipe
@@ -39,7 +40,10 @@ class Source(Struct, frozen=True, omit_defaults=True):
 
 
 def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
-    """Return the source of each item, including finished ones. `known_file` is their `Source.file`."""
+    """Compute the `Source` (task id, file and title hash) of every item, including finished ones.
+
+    If `known_file` is given, it is used as the file name instead of deriving one from the plan's path.
+    """
     name_of, digest_of = cache(_name_of), cache(text_digest)
     sources: dict[Item, Source] = {}
     seen: Counter[str] = Counter()
@@ -62,7 +66,7 @@ def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
 
 
 def source_in(brief: object) -> Source | None:
-    """Return the source that a brief records, or None if the task was not made from a plan."""
+    """Return the plan item reference stored in a task's input, or None if there is none."""
     try:
         return msgspec.convert(brief.get(SOURCE), Source) if isinstance(brief, dict) else None
     except msgspec.ValidationError:
@@ -92,7 +96,10 @@ def _without_key(item: Item) -> str:
 
 
 def _name_of(file: str) -> str:
-    """Return a name for a file that is the same from every directory and in every clone."""
+    """Return a stable name for `file`: its path within its repository, or else its absolute path.
+
+    Returns "" if `file` is not a regular file, such as a pipe.
+    """
     path = Path(file).resolve()
     if not path.is_file():
         return ""

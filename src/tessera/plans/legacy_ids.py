@@ -1,7 +1,7 @@
-"""Recognize the tasks that earlier releases made from a list, so that they do not run again.
+"""Compute the task ids that earlier Tessera releases gave to plan items, to avoid rerunning them.
 
-Those releases hashed an item's whole text as their line-based parser saw it. This is what remains of that
-parser. Its mistakes are part of the ids, so do not fix them.
+Those releases hashed an item's whole text, as read by a line-based parser. This module keeps a copy of that
+parser. Do not fix its parsing bugs, because that would change the ids.
 """
 
 from __future__ import annotations
@@ -45,23 +45,26 @@ class LegacyItem:
 
     @property
     def outline(self) -> tuple[str, str]:
-        """The first lines of the item and its parent, which survive the addition of notes."""
+        """The first line of the item and the first line of its parent.
+
+        Used to recognize an item after its other lines have been edited.
+        """
         return self.first_line, self.parent.first_line if self.parent else ""
 
     @property
     def task_id(self) -> str:
-        """The id of the item's task."""
+        """The task id that earlier releases derived from this item."""
         text = self.text + (_PART_OF + self.parent.text[:_PARENT_CHARS_MAX] if self.parent else "")
         return ID_PREFIX + hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
 
 
 def outline_of(text: str) -> tuple[str, str]:
-    """Return `LegacyItem.outline` for the text of a stored brief."""
+    """Return the first line of an item and of its parent, given the text stored in the item's task."""
     return text.partition("\n")[0], text.partition(_PART_OF)[2].partition("\n")[0]
 
 
 def items_by_line(text: str) -> dict[int, LegacyItem]:
-    """Return the items of a list by the number of their first line."""
+    """Parse a plan as earlier releases did, and return its items keyed by line number."""
     lines, numbers = text.splitlines(), [1]
     for line in text.splitlines(keepends=True):  # which also splits at form feeds and the like
         numbers.append(numbers[-1] + line.endswith("\n"))

@@ -1,4 +1,4 @@
-"""Find the stored task that each item of a plan has already become."""
+"""Match the items of a plan to the tasks that were created from them earlier."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _REMOVED: Final = "removed by retention"  # in the error for a task of which onl
 
 
 class StoredTasks:
-    """A snapshot of a queue."""
+    """An in-memory snapshot of the tasks in a queue."""
 
     def __init__(self, store: Tessera, queue: str) -> None:
         self._store = store
@@ -48,7 +48,10 @@ class StoredTasks:
 
 
 def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
-    """Return the id under which each open item was stored. Add a warning for each match that is a guess."""
+    """Map each unfinished item of `plan` to the id of its existing task, if it has one.
+
+    Adds a warning to the plan for each item that was matched after it apparently moved.
+    """
     sources = identity.sources_of(plan)
     unclaimed = {  # a replacement overwrites its predecessor
         source.id: (source, task.task_id)
@@ -98,7 +101,10 @@ def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source
 
 
 def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> str | None:
-    """Return the name of a file that no longer exists, and that had most of these items."""
+    """Detect a renamed plan file, and return its old name or None.
+
+    The old file must no longer exist, and its stored tasks must match more than half of the `missing` items.
+    """
     wanted = {(source.section, source.title) for source in missing.values()}
     shared = Counter(source.file for source in unclaimed if (source.section, source.title) in wanted)
     root = identity.repository_of(Path(next(iter(missing)).place.file).resolve()) or Path.cwd()
@@ -109,9 +115,10 @@ def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> st
 
 
 def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
-    """Match tasks of earlier releases, which made one task of all items with the same text.
+    """Map the `missing` items to tasks that were created by earlier Tessera releases.
 
-    Such a task stands for the first of these items. Once it is done, it also covers the rest of that section.
+    Those releases created a single task for all items with identical text. That task is matched to the first
+    such item. If the task is done, it is also matched to the duplicates under the same headings.
     """
     by_line = legacy_ids.items_by_line(plan.text) if missing else {}
     items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
@@ -138,14 +145,20 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
 
 
 def _is_from_plan(task: TaskView) -> bool:
-    """Return True for an item's first task, or for its successor once retention has removed the first."""
+    """Return True if the task was created from a plan item.
+
+    A copy made by a requeue counts only after retention has deleted the original task.
+    """
     if task.task_id.startswith(_GENERATED_PREFIX):
         return identity.SOURCE in task.brief and task.requeued_from is None
     return bool(_OWN_ID.fullmatch(task.task_id))
 
 
 def _has_title(text: str, item: Item) -> bool:
-    """Return False for a line that only starts an item, such as the first of a JSON object."""
+    """Return True if `text` contains the first two words of the item's title.
+
+    This rules out a line where the item starts but its title does not appear, such as a JSON object's `{`.
+    """
     return all(word in text for word in re.findall(r"[A-Za-z]+", item.title)[:2])
 
 

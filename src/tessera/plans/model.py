@@ -1,4 +1,4 @@
-"""What a plan file says, independently of its format."""
+"""The format-independent data model of a parsed plan."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ DROPPED: Final = "dropped"
 
 
 class Place(NamedTuple):
-    """A position in a plan."""
+    """A file name and line number in a plan."""
 
     file: str  # as the user named it
     line: int  # from 1
@@ -43,7 +43,7 @@ class Item:
 
     @property
     def is_open(self) -> bool:
-        """True if the item becomes a task."""
+        """True if the item is work still to do: it is not skipped, and is not just a group."""
         return self.skipped is None and not self.is_group
 
     @property
@@ -53,7 +53,7 @@ class Item:
 
 
 class Remark(NamedTuple):
-    """Something that a reader left out or had to guess. Nothing is dropped without one."""
+    """A note or warning for the user about something that the plan parser ignored or guessed."""
 
     place: Place
     text: str
@@ -62,7 +62,7 @@ class Remark(NamedTuple):
 
 @dataclass
 class Plan:
-    """The items of a file or directory, in the file's order. Parents precede their parts."""
+    """A parsed plan file or directory. Items are in file order, with parents before their children."""
 
     format: str
     items: list[Item] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""Describe a plan to the user: as a tree of tasks, in one line, and by its warnings."""
+"""Format a plan for display: a task tree, a one-line summary and a list of warnings."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _TITLE_CHARS_MAX: Final = 200
 
 
 def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = None) -> str:
-    """Return all items under their headings and parents, followed by all remarks.
+    """Render the plan's items as an indented tree, followed by all notes and warnings.
 
-    Tasks are numbered in the order in which a single agent gets them.
+    Tasks are numbered in the order in which a single agent would run them.
     """
     tasks = {task.item: task for task in planned if not task.is_join}
     names = {task.task_id: f"#{number}" for number, task in enumerate(tasks.values(), 1)}
@@ -65,9 +65,10 @@ def summary(
     *,
     advise: bool = False,
 ) -> str:
-    """Return a line that counts the new, finished and skipped tasks. If there are none, it says why.
+    """Return a one-line summary that counts the plan's new, finished and skipped tasks.
 
-    It also says if several tasks can start at once. With `advise`, it then names `--sequential`.
+    The summary explains why a plan has no tasks, and notes when several tasks can run concurrently. In that
+    case, `advise` adds a hint about `--sequential`.
     """
     totals = counts.totals if counts else Counter(Status.NEW for task in planned if not task.is_join)
     skipped = Counter(item.skipped for item in plan.items if item.skipped and not item.is_group)
@@ -89,7 +90,10 @@ def summary(
 
 
 def warnings(plan: Plan) -> list[str]:
-    """Return the first warnings. If the plan has no open item, other remarks count too, as they say why."""
+    """Return the plan's warnings as lines to print, truncated after `WARNINGS_MAX`.
+
+    If the plan has nothing to run, informational notes are included too, because they explain why.
+    """
     is_empty = not any(item.is_open for item in plan.items)
     remarks = sorted(remark for remark in dict.fromkeys(plan.remarks) if remark.is_warning or is_empty)
     lines = [visible(_remark(remark)) for remark in remarks[:WARNINGS_MAX]]

@@ -39,14 +39,16 @@ def read(path: Path, format: str | None = None, encoding: str | None = None) -> 
 
 
 def parse(text: str, file: str, format: str | None = None) -> Plan:
-    """Return the plan in a text whose lines end with line feeds. `file` is its name in messages."""
+    """Parse `text`, which must have LF line endings, into a plan. `file` names it in messages."""
     _check_format(format)
     plan = None if format in markdown.FORMATS else structured.read(text, file, format)
     if plan is None:
         if format in structured.FORMATS:
             raise InvalidRequest(f"{file}: this is not in the format {format}. Omit --format to detect it")
         if text.count("\n") > LINES_MAX:
-            raise InvalidRequest(f"{file}: the plan has more than {LINES_MAX:,} lines. Split it into several")
+            raise InvalidRequest(
+                f"{file}: the plan has more than {LINES_MAX:,} lines. Split it into several files"
+            )
         # Text from a web page has no-break spaces, after which Markdown recognizes no list item.
         plan = markdown.read(text.replace("\xa0", " "), file, format)
     if (position := text.find("\x1b[")) >= 0:
@@ -69,7 +71,9 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
     if (listed := path / "tasks.md") in files:  # a feature of spec-kit, Kiro or OpenSpec
         return read(listed, format, encoding)
     if not files:
-        raise InvalidRequest(f"{directory}: this directory has no Markdown files. Name the plan's file")
+        raise InvalidRequest(
+            f"{directory}: this directory has no Markdown files. Pass the path of a plan file"
+        )
     if directory.name == "tasks" and (completed := directory.with_name("completed")).is_dir():
         files += _markdown_files(completed)  # open tasks can depend on these
     texts, remaining = [], BYTES_MAX
@@ -79,7 +83,7 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
         texts.append((str(file), decode(data, str(file), encoding)))
     plan = markdown.read_directory(texts)
     if format not in (None, plan.format):
-        raise InvalidRequest(f"{path}: a directory cannot be read as {format}. Name the plan's file")
+        raise InvalidRequest(f"{path}: a directory cannot be read as {format}. Pass the path of a plan file")
     return plan
 
 
@@ -91,7 +95,9 @@ def _bytes_of(path: Path, bytes_max: int) -> bytes:
     with path.open("rb") as file:
         data = file.read(bytes_max + 1)
     if len(data) > bytes_max:
-        raise InvalidRequest(f"{path}: the plan is larger than {BYTES_MAX >> 20} MiB. Split it into several")
+        raise InvalidRequest(
+            f"{path}: the plan is larger than {BYTES_MAX >> 20} MiB. Split it into several files"
+        )
     return data
 
 
@@ -101,7 +107,9 @@ def decode(data: bytes, file: str, encoding: str | None = None) -> str:
         b"\0\0\0\0".decode(encoding or "utf-8", errors="ignore")  # rejects codecs such as hex
         text = "".join(iter(TextReader(io.BytesIO(data), encoding).read, ""))
     except LookupError:
-        raise InvalidRequest(f"--encoding: {encoding!r} is not a text encoding, such as cp1252") from None
+        raise InvalidRequest(
+            f"--encoding: {encoding!r} is not a text encoding. Use a name such as utf-8 or cp1252"
+        ) from None
     except ValueError as error:
         raise InvalidRequest(f"{file}: {error}") from None
     if "\0" in text:

@@ -12,10 +12,10 @@ from tessera.plans.model import DONE, Item, Plan, Remark
 
 
 def resolve(plan: Plan) -> dict[Item, list[Item]]:
-    """Return the items that each item waits for, and add remarks about doubtful references to the plan.
+    """Map each item to the items that it depends on, adding a warning for any doubtful reference.
 
-    Raise `InvalidRequest` if unfinished work has an ambiguous reference, or an unknown one in a plan that is
-    not an excerpt.
+    Raises `InvalidRequest` if an unfinished item has an ambiguous or unknown reference. In an issue tracker's
+    export, which may be partial, an unknown reference is only a warning.
     """
     index = _Index(plan)
     unfinished: set[Item | None] = set()
@@ -39,7 +39,10 @@ def resolve(plan: Plan) -> dict[Item, list[Item]]:
 
 
 def hold_dependents(plan: Plan) -> None:
-    """Skip the items that wait for deferred or blocked work, which no task is going to do."""
+    """Skip every item that depends on, or is nested under, a deferred or blocked item.
+
+    Deferred and blocked items get no task, so their dependents would otherwise start too early.
+    """
     held = [item for item in plan.items if item.skipped in vocabulary.HELD]
     if not held:
         return
@@ -62,7 +65,10 @@ def hold_dependents(plan: Plan) -> None:
 
 
 def ancestors(item: Item, count_max: int = 32) -> Iterator[Item]:
-    """Yield an item's nearest ancestors, starting with its parent. The limit keeps deep plans linear."""
+    """Yield up to `count_max` of an item's ancestors, starting with its parent.
+
+    The limit avoids quadratic running time on deeply nested plans.
+    """
     for _ in range(count_max):
         if item.parent is None:
             return

@@ -18,7 +18,7 @@ _PATH: Final = "path:"
 def take(item: Item) -> list[Remark]:
     """Move the settings from the end of an item's title into its fields.
 
-    Return a warning for each setting that is elsewhere in its text, and therefore has no effect.
+    Returns a warning for each setting that is misplaced, and therefore has no effect.
     """
     words = item.title.split()
     found: list[tuple[str, str]] = []
@@ -50,5 +50,8 @@ def take(item: Item) -> list[Remark]:
 
 
 def _normalized(name: str) -> str:
-    """Normalize a path resource, such as `./src` to `src`. The store compares resource names literally."""
+    """Normalize the path in a resource name, so that `path:./src` becomes `path:src`.
+
+    The store compares resource names literally. Names without the `path:` prefix are returned unchanged.
+    """
     return _PATH + posixpath.normpath(name.removeprefix(_PATH)) if name.startswith(_PATH) else name

@@ -1,6 +1,6 @@
-"""Store the tasks of a plan, and bring those that have not started up to date.
+"""Enqueue the tasks of a plan, and update queued tasks whose items have changed.
 
-Every write can be repeated, and dependencies are stored first, so running again completes an interrupted run.
+Every write is idempotent and dependencies are stored first, so an interrupted run can simply be repeated.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _UNSTARTED: Final = ("ready", "waiting")
 
 
 class Status(StrEnum):
-    """How an item relates to the store. The values appear in the output."""
+    """The result of comparing a plan item with its stored task. The values are shown to the user."""
 
     NEW = "new"
     DONE = "already done"
@@ -36,7 +36,11 @@ class Status(StrEnum):
 
 @dataclass
 class Counts:
-    """The status of each open item, and the unstarted tasks from plans that none of them matches."""
+    """The result of comparing a plan with a queue.
+
+    `statuses` has the status of each unfinished item. `unlisted` has the queued tasks that came from some
+    plan, but match no item of this one.
+    """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
     unlisted: list[TaskView] = field(default_factory=list)
@@ -48,14 +52,21 @@ class Counts:
 
 
 def compare(store: Tessera, planned: Sequence[PlannedTask], queue: str) -> Counts:
-    """Return what `store` would do, without writing. Add warnings to the plan, and update the tasks' ids."""
+    """Compare the planned tasks with `queue` and return each item's status, without writing.
+
+    This is a dry run of storing the plan. It modifies `planned` in memory: task ids are replaced with those
+    of matching stored tasks, and warnings are added to the plan.
+    """
     return _Changes(store, planned, queue).counts
 
 
 def store(store: Tessera, planned: Sequence[PlannedTask], queue: str | None = None) -> Counts:
-    """Store the tasks that are new or have changed. Add warnings to the plan, and update the tasks' ids.
+    """Enqueue the planned tasks that are new, update those that changed, and return their statuses.
 
-    `queue` is needed only to find the unlisted tasks if `planned` is empty.
+    Also modifies `planned` in memory: task ids are replaced with the stored ids, and warnings are added to
+    the plan.
+
+    `queue` is used only if `planned` is empty, to report the queued tasks that are no longer in the plan.
     """
     queue = planned[0].request["queue"] if planned else queue
     if queue is None:
@@ -168,14 +179,22 @@ class _Changes:
         return is_admin(self._store)
 
     def _has_started(self, task: TaskView) -> bool:
-        """Return True if work has begun. A task may also have been claimed only to find that it must wait."""
+        """Return True if the task is running or finished, or has child tasks or a checkpoint.
+
+        An earlier claim alone does not count, because a worker may have claimed the task only to find that it
+        must wait.
+        """
         if task.state not in _UNSTARTED or task.children:
             return True
         was_claimed = task.attempts or task.requeued_from
         return bool(was_claimed) and self._store.handover(task.task_id).checkpoint is not None
 
     def _fingerprint(self, task_ids: Iterable[str]) -> int:
-        """Return a number that identifies the unfinished work among some tasks, however it is joined."""
+        """Return a hash of the unfinished tasks among `task_ids`, for detecting changed dependencies.
+
+        A join task (one that only waits) is replaced by its own dependencies, so grouping does not affect the
+        hash.
+        """
         total = 0
         for task_id in task_ids:
             if task_id not in self._fingerprints:
@@ -191,7 +210,10 @@ class _Changes:
         return total
 
     def _cancel_replaced(self) -> None:
-        """Cancel dependents first, because a task becomes ready when its dependencies are cancelled."""
+        """Cancel the old versions of replaced tasks, and the join tasks that wait for them.
+
+        Dependents are cancelled first, because cancelling a task's dependencies would make the task ready.
+        """
         obsolete: dict[str, None] = {}
         for task in self._stored.by_id.values():
             is_obsolete_join = task.kind == JOIN_KIND and not obsolete.keys().isdisjoint(task.depends_on)

@@ -24,7 +24,7 @@ _BYTES_MAX: Final = BRIEF_BYTES_MAX - (64 << 10)  # leaves room for the reason w
 
 @dataclass(eq=False)
 class PlannedTask:
-    """A task that is ready to be stored."""
+    """An enqueue request built from a plan item."""
 
     plan: Plan = field(repr=False)
     item: Item  # for a join, the first item that needs it
@@ -34,9 +34,10 @@ class PlannedTask:
 
 
 def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
-    """Return the tasks of a plan in the order in which they start, and add remarks to the plan.
+    """Return the enqueue requests for a plan, in the order in which the tasks should start.
 
-    Raise `InvalidRequest`, with the place, for a cycle, an unknown reference, or a task that is not valid.
+    May add warnings to `plan.remarks`. Raises `InvalidRequest`, naming the file and line, for a dependency
+    cycle, an unknown reference or an invalid task.
     """
     sources = identity.sources_of(plan)
     planned: dict[graph.Step, PlannedTask] = {}
@@ -87,7 +88,10 @@ def _join_request(after: list[PlannedTask]) -> dict[str, Any]:
 
 
 def _text(item: Item, file: str) -> str:
-    """Return the text of a brief: the item, where it is in the plan, and what it is a part of."""
+    """Return the instructions for an item's task.
+
+    They consist of the item's title and body, its file and headings, and the text of its parent items.
+    """
     origin = [f"Plan: {file} (do only this item, and do not mark it as done there)"] if file else []
     if item.headings:
         origin.append("Section: " + " > ".join(_shortened(text, _NAME_CHARS_MAX) for text in item.headings))
@@ -112,7 +116,9 @@ def _validate(item: Item, request: dict[str, Any]) -> None:
         encoded = msgspec.json.encode(request)
         msgspec.json.decode(encoded, type=TaskSpec)
     except UnicodeEncodeError:
-        raise InvalidRequest(f"{item.place}: the item has a lone surrogate escape. Remove it") from None
+        raise InvalidRequest(
+            f"{item.place}: the item has an invalid Unicode escape, such as \\ud800. Remove it"
+        ) from None
     except msgspec.ValidationError as error:
         problem, name = decoding_errors.expected(error, TaskSpec)
         raise InvalidRequest(f"{item.place}: {name.replace('effect_class', 'effect')}: {problem}") from None

@@ -1,4 +1,4 @@
-"""Tick an item's box in a Markdown plan. Only the byte inside the box changes."""
+"""Mark an item as done in a Markdown plan by changing its `[ ]` to `[x]`, and nothing else."""
 
 from __future__ import annotations
 
@@ -23,10 +23,12 @@ IsTask = Callable[[str], bool]  # returns True if the store has a task with this
 
 
 def ticked(content: bytes, source: Source, is_task: IsTask) -> bytes:
-    """Return a plan in which an item is ticked, and so is each group around it that has no open part left.
+    """Return the plan file `content` with the checkbox of the item identified by `source` checked.
 
-    An item that has no box, or is already marked, stays as it is.
-    Raise `InvalidRequest` if the plan cannot be read, or no longer has the item.
+    Enclosing groups are checked too, once all of their items are finished. An item that has no checkbox, or
+    is already marked, is left unchanged.
+
+    Raises `InvalidRequest` if the plan cannot be parsed or no longer contains the item.
     """
     if len(content) > reading.BYTES_MAX:
         raise InvalidRequest(f"{source.file} is larger than {reading.BYTES_MAX >> 20} MiB")
@@ -43,10 +45,12 @@ def ticked(content: bytes, source: Source, is_task: IsTask) -> bytes:
 
 
 def tick_file(path: Path, source: Source, is_task: IsTask) -> None:
-    """Apply `ticked` to a file.
+    """Check the checkbox of the item identified by `source`, editing the plan file in place.
 
-    Single bytes are overwritten, so a crash cannot truncate the file, and its links and owner are kept.
-    Raise `InvalidRequest` like `ticked`, and if the file is missing or another program is changing it.
+    Only single bytes are overwritten, so a crash cannot truncate the file, and its links and owner are kept.
+
+    Raises `InvalidRequest` if the file is missing, cannot be parsed, no longer contains the item, or is being
+    changed by another program.
     """
     if not path.is_file():
         raise InvalidRequest(f"{source.file} no longer exists")
@@ -56,14 +60,16 @@ def tick_file(path: Path, source: Source, is_task: IsTask) -> None:
     if changes:
         with path.open("r+b", buffering=0) as file:
             if file.read(len(before) + 1) != before:
-                raise InvalidRequest(f"{source.file} was being saved at the same moment")
+                raise InvalidRequest(
+                    f"another program changed {source.file} during the edit. Tick it by hand"
+                )
             for at in changes:
                 file.seek(at)
                 file.write(after[at : at + 1])
 
 
 def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], bytes]]:
-    """Return a file's text with its original line ends, and the function that restores its bytes."""
+    """Decode `content` without changing its line endings. Return the text and a matching encoder."""
     encoding = source.encoding
     with suppress(ValueError):
         if encoding is None or encoding.lower().startswith("utf"):
@@ -72,7 +78,9 @@ def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], by
             text, encode = content.decode(encoding), partial(str.encode, encoding=encoding)
         if encode(text) == content:
             return text, encode
-    raise InvalidRequest(f"{source.file} cannot be saved unchanged in its encoding. Save it as UTF-8")
+    raise InvalidRequest(
+        f"{source.file} has an encoding in which saving would alter other text. Convert it to UTF-8"
+    )
 
 
 def _content(path: Path) -> bytes:
@@ -81,7 +89,11 @@ def _content(path: Path) -> bytes:
 
 
 def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
-    """Return the item with a source's identity, or else the only unstored one with its title."""
+    """Return the item of `plan` that `source` refers to, or raise `InvalidRequest`.
+
+    The item is matched by id. If it has moved and its id has changed, it is matched by title, among the items
+    that have no task of their own. That match must be unique.
+    """
     same_title = {
         item: other
         for item, other in identity.sources_of(plan, source.file).items()
@@ -90,12 +102,17 @@ def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
     found = [item for item, other in same_title.items() if other.id == source.id]
     found = found or [item for item, other in same_title.items() if not is_task(other.id)]
     if len(found) != 1:
-        raise InvalidRequest(f"the item was reworded or removed in {source.file}. Tick it by hand")
+        raise InvalidRequest(
+            f"the task's item was reworded or removed in {source.file}. If it is still there, tick it by hand"
+        )
     return found[0]
 
 
 def _finished_with(plan: Plan, item: Item) -> list[Item]:
-    """Return an open item, and the groups whose last open part it is."""
+    """Return `item`, and each enclosing group that is complete once `item` is done.
+
+    Returns [] if `item` is already done or otherwise skipped.
+    """
     if item.skipped is not None:
         return []
     open_parts: dict[Item | None, int] = defaultdict(int)

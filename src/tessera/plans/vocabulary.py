@@ -51,12 +51,18 @@ _PRIORITIES: Final = {word: value for value, words in _PRIORITY_WORDS.items() fo
 
 
 def state_of(name: str) -> str | None:
-    """Return `OPEN`, or the reason why an item in this state is skipped. Return None if it is unknown."""
+    """Map a status name such as "To Do" or "Closed" to a state such as `OPEN` or `DONE`.
+
+    Returns None for an unknown name.
+    """
     return _STATES.get(_words(name))
 
 
 def likely_state_of(name: str) -> str | None:
-    """Guess why items are skipped from a longer name, such as "Done in May" or "Blocked by legal"."""
+    """Guess the state from a status phrase such as "Done in May" or "Blocked by legal".
+
+    Only the done, dropped, deferred and blocked states are guessed. Otherwise, returns None.
+    """
     words = _words(name).split()
     if not words or not _QUALIFIERS.isdisjoint(words):
         return None
@@ -70,6 +76,6 @@ def priority_of(name: str) -> int | None:
 
 
 def _words(name: str) -> str:
-    """Drop case, punctuation, emoji and separate numbers: "3. Won't Do!" becomes "wont do"."""
+    """Normalize a status or priority name for lookup: "3. Won't Do!" becomes "wont do"."""
     words = re.findall(r"[^\W_]+", re.sub("['\u2019]", "", name.lower()))
     return " ".join(word for word in words if not word.isdigit())

@@ -127,8 +127,9 @@ class FeedItem(Answer, frozen=True):
 
 
 class FeedPage(Answer, frozen=True):
-    """A page of feed items, in order. `next` is the cursor for the next request, even if the page is
-    empty.
+    """A page of feed items, in order.
+
+    `next` is the cursor for the next request, even if the page is empty.
     """
 
     feed: str

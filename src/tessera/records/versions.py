@@ -1,7 +1,9 @@
 """Helpers for tracking and writing record versions within a transaction.
 
-A batch can write a key twice if the second write expects the first one's version. Only Tessera can write to
-`negative.knowledge` and `tessera.*` (except `tessera.reflexes`), so that tombstones cannot be forged.
+A batch can write a key twice if the second write expects the first write's version.
+
+Some record stores are reserved, so that clients cannot forge Tessera's own records: `negative.knowledge`,
+which holds tombstones (records of dead tasks), and every store named `tessera.*` except `tessera.reflexes`.
 """
 
 from __future__ import annotations

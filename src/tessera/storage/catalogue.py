@@ -16,8 +16,9 @@ reads them. It has the same name as the query that reads those rows.
 An override marked `-- rows: as arrays` writes many rows at once. It has the same parameters as the original,
 but each parameter is an array of column values.
 
-D1 reads the rows of a multi-row write from `given_rows`. SQLite writes one row at a time, so when it shares a
-statement with D1, the text `given_rows j cross join` is removed.
+In a multi-row write, the table name `given_rows` is a placeholder for the input rows. For D1, it is replaced
+with `json_each(?)`. SQLite runs the statement once per row and needs no such table, so the text `given_rows j
+cross join` is removed.
 
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """
@@ -105,7 +106,7 @@ class Statement(Struct, frozen=True):
 
 
 class Block(Struct, frozen=True):
-    """The unparsed text of one statement and the feature that defines it."""
+    """The unparsed SQL of one statement, and the package whose .sql file defines it."""
 
     feature: str
     text: str
@@ -170,14 +171,16 @@ def load(
         replacements = _blocks(features, package, f"statements_{dialect.name}")
         locks = _blocks(features, package, f"locks_{dialect.name}")
         if unknown := (replacements.keys() | locks.keys()) - blocks.keys():
-            raise ValueError(f"{dialect.name} replaces statements that do not exist: {sorted(unknown)}")
+            raise ValueError(
+                f"the .sql files for {dialect.name} override or lock unknown statements: {sorted(unknown)}"
+            )
         blocks = original | replacements
     return Statements(blocks, original, locks, dialect)
 
 
 @cache
 def stores() -> Mapping[str, Statement]:
-    """Return the store's SQLite statements, loaded once per process."""
+    """Return all of Tessera's SQL statements for SQLite, keyed by name. Loaded once per process."""
     return load()
 
 

@@ -23,7 +23,7 @@ from tessera.storage.port import Verb
 
 
 class Read(NamedTuple):
-    """A statement's name and its parameter values, in order."""
+    """A query to run: the name of an SQL statement, and its parameter values in order."""
 
     name: str
     values: tuple[object, ...]
@@ -44,10 +44,10 @@ class Planner(Protocol):
     """The engine methods that a prefetch function may call. They never contact the database."""
 
     def read(self, name: str, /, **params: object) -> Read:
-        """Build a `Read` from named parameters."""
+        """Return a `Read` (a statement name with positional values) for the given named parameters."""
 
     def recall(self, name: str, /, **params: object) -> Any:
-        """Return the row cached for the named statement and these parameters, or None."""
+        """Look up the result of query `name` in the engine's local cache. Return the row, or None."""
 
 
 class Locks(Struct):
@@ -115,7 +115,7 @@ class Hints(Struct, frozen=True):
 
 @cache
 def load(engine: str) -> Hints:
-    """Merge the hints of all features for an engine, "POSTGRES" or "D1"."""
+    """Collect every package's locking and prefetch hints for `engine`, "POSTGRES" or "D1"."""
     merged = astuple(Hints())
     for feature in FEATURES:
         for module in ("locking", "prefetch"):

@@ -20,9 +20,9 @@ AGAIN = object()  # an outcome: commit the processed overdue work, then retry in
 
 
 class Backlog:
-    """The overdue work that must be done before an operation is retried, such as handling expired leases.
+    """The timed changes, such as lease expiries, to apply before an operation is retried.
 
-    The work can take several transactions, so the job keeps the remaining steps here.
+    Applying them can take several transactions. This object holds the remaining steps in between.
     """
 
     __slots__ = ("passed_over", "steps")

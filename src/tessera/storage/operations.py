@@ -31,9 +31,10 @@ class ReadStep(Struct, frozen=True):
 
 
 class Work(Struct, frozen=True):
-    """A step that runs a function that would block an event loop.
+    """A step that runs a blocking or CPU-heavy function, off the event loop if there is one.
 
-    Set `outside` if the function may wait several seconds for a remote service.
+    Set `outside` if the function calls an external service. It then runs in a separate thread pool, so that
+    slow calls do not delay queries.
     """
 
     compute: Callable[[], Any]
@@ -64,7 +65,8 @@ def run_steps(
 ) -> Answer:
     """Run a multi-step operation in this thread and return its result.
 
-    `take` is the function that reads the next chunk of the request body. `rest` is the function that sleeps.
+    `take()` must return the next chunk of the request body. `rest(seconds)` must sleep, and is needed only if
+    the operation yields a `PauseStep`.
     """
 
     def outcome(step: Step) -> Any:

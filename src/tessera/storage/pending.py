@@ -127,10 +127,16 @@ class RemoteTransaction(PendingTransaction):
     __slots__ = ()
 
     def alarm(self, queue: int, at: int) -> None:
-        """Do nothing, because remote engines do not cache a queue's next deadline."""
+        """Ignore the report that `queue` has a deadline at time `at`.
+
+        Only the SQLite engine tracks deadlines in memory. Remote engines query the database instead.
+        """
 
     nothing_due_before = alarm
 
     def quiet(self, queue: int) -> bool:
-        """Return True if this operation skips the queue's overdue work (see `skip_overdue`)."""
+        """Return True if this operation need not check `queue` for expired leases and due retries.
+
+        On remote engines, that is only the case after `skip_overdue(queue)`.
+        """
         return queue in self.passed_over

@@ -37,15 +37,16 @@ class Transaction(Protocol):
         """
 
     def one(self, name: str, /, **params: object) -> Any:
-        """Run a query and return its only row, or None."""
+        """Run the query named `name` and return its only row, or None."""
 
     def all(self, name: str, /, **params: object) -> list[Any]:
-        """Run a query and return all its rows."""
+        """Run the query named `name` and return all its rows."""
 
     def write(self, name: str, /, **params: object) -> None:
-        """Run a write statement.
+        """Run the write statement named `name`, which must change at least one row.
 
-        If no row changes, the engine assumes a concurrent write and retries the operation.
+        If it changes none, another transaction must have modified the row since it was read. The engine then
+        rolls back and retries the operation.
         """
 
     def save(self, name: str, row: Any) -> None:
@@ -54,13 +55,12 @@ class Transaction(Protocol):
     def save_all(self, name: str, rows: Sequence[Any]) -> None:
         """Run a write statement once for each of `rows`.
 
-        Each execution must change a database row. Otherwise the engine retries the operation.
+        Each execution must change a database row. If one does not, the engine treats that as a conflict with
+        another transaction, and retries the operation with fresh reads.
         """
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
-        """Run a write statement once for each of `rows`. Unlike `save_all`, a run may change no database
-        row.
-        """
+        """Run a write statement once for each of `rows`, allowing executions that change nothing."""
 
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         """Update the queue's task counts after tasks have moved from `old_state` to `new_state`.
@@ -85,9 +85,9 @@ class Transaction(Protocol):
         """Record that the queue has timed work, such as a lease expiry, that becomes due at time `at`."""
 
     def quiet(self, queue: int) -> bool:
-        """Return True if there is no need to check the queue for overdue work.
+        """Return True if `queue` need not be checked for expired leases, due retries and the like.
 
-        Either the queue is known to have none, or `skip_overdue(queue)` was called.
+        Either nothing is known to be due, or `skip_overdue(queue)` was called.
         """
 
     def skip_overdue(self, queue: int) -> None:
@@ -97,7 +97,11 @@ class Transaction(Protocol):
         """
 
     def nothing_due_before(self, queue: int, at: int) -> None:
-        """Record that nothing in the queue is due before `at`. A later `alarm` can move that time earlier."""
+        """Record that `queue` has no lease expiry or other deadline before time `at`.
+
+        The engine may cache this to skip checks until then. Calling `alarm` with an earlier deadline
+        overrides it.
+        """
 
     def ready(self, queue: int) -> None:
         """Wake the claims that are waiting on this queue, once the transaction commits.
@@ -106,11 +110,15 @@ class Transaction(Protocol):
         """
 
     def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> Any:
-        """Run `step` as a further operation that sees this one's writes, and return its result.
+        """Try to run `step` as a second operation in this transaction, and return its result.
 
-        `step` must read before it writes, and must not raise `Overdue` or a `TesseraError`. Return None,
-        with nothing written by `step`, if the engine cannot run it in this transaction. Set `exclusive` if
-        `step` is safe only while no other transaction can write, because it would take locks out of order.
+        `step` sees the current operation's writes. It must read before it writes, and must not raise
+        `Overdue` or a `TesseraError`.
+
+        If the engine cannot run `step` in this transaction, this returns None and `step` writes nothing.
+
+        Set `exclusive` if `step` takes locks in an order that could deadlock with concurrent writers. It then
+        runs only on an engine with a single writer (SQLite).
         """
 
     def after_commit(self, callback: Callable[[], None]) -> None:
@@ -152,13 +160,20 @@ class Engine(Protocol):
 
 
 class LoopWrites(Protocol):
-    """Runs write operations for an event loop that the application owns and may block."""
+    """Runs write operations from the application's own event loop.
+
+    Application code may block that loop at any time, so the engine must not rely on the loop to release
+    locks.
+    """
 
     def submit(self, verb: Verb, *args: Any) -> Awaitable[Any]:
         """Run `verb(tx, runtime, *args)` in a transaction."""
 
     def forget_changes(self) -> None:
-        """Make `changed` ignore the commits so far. Call this before each claim."""
+        """Discard pending commit notifications, so that `changed()` waits for a new commit.
+
+        Call this before each claim, because the claim already sees all earlier commits.
+        """
 
     async def changed(self, queues: Collection[str]) -> None:
         """Wait until a commit by any process may have made a task ready in one of the queues.
@@ -175,7 +190,10 @@ class LoopCapable(Protocol):
     """An `Engine` that an event loop can share with threads."""
 
     def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
-        """Return an interface for `loop` that uses this engine's connections, and waits only in `threads`."""
+        """Return an async interface for `loop` that shares this engine's connections.
+
+        Calls that block, such as waiting for a lock or a disk sync, run in `threads`.
+        """
 
 
 class CommitSummary(Struct, frozen=True):
@@ -216,9 +234,10 @@ class AsyncEngine(Protocol):
         """Register a callback to run on the loop after each commit that changed something."""
 
     def commit_mark(self) -> object:
-        """Return, without a query, a value that changes with every commit that `watch` may not report.
+        """Return a value for cheaply detecting commits by other processes, without a query.
 
-        Return None if there is no such value, so that only a query can reveal those commits.
+        `watch` can miss such commits. If the value is unchanged since the last call, none was missed. Returns
+        None if the engine cannot tell, in which case the caller must query the store.
         """
 
     def close(self) -> None:
@@ -226,7 +245,7 @@ class AsyncEngine(Protocol):
 
 
 class Overdue(Exception):
-    """Tells the engine to process overdue work and then retry the current operation.
+    """Tells the engine to apply timed changes that are due, and then retry the current operation.
 
     For example, a claim raises this to expire old leases before it picks a task. An operation may raise it
     only before its first write.

@@ -11,11 +11,10 @@ from tessera.core.runtime import Runtime
 class Clock:
     """A thread-safe clock that follows the database's clock but never goes backwards.
 
-    It also never returns a time before the store's latest timestamp.
+    If the database's clock steps back slightly, this clock pauses until it has caught up. After a large step
+    back, such as a failover, this clock keeps running from its last value instead.
 
-    If the database's clock goes back a little, this clock pauses until the database catches up. That keeps
-    the two clocks together. If the database's clock goes back a lot, for example after a failover, this clock
-    keeps running from its last value.
+    It never returns a time before the latest timestamp in the store.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -40,6 +39,7 @@ class Clock:
 
 
 def _never() -> None:
-    """Return None, which means "use the database's clock". Tests supply a fake clock in place of this
-    function.
+    """Return None, meaning that no simulated time overrides the database's clock.
+
+    This is the production default for `Clock.scripted`. Tests use a fake clock instead.
     """

@@ -80,7 +80,7 @@ class RemoteEngine(_BaseEngine):
     """An `Engine` for a remote database. Safe to use from any thread."""
 
     def __init__(self, backend: Backend, *, notifies: bool = False) -> None:
-        """Wrap a backend. Set `notifies` if listening for its commits needs no polling."""
+        """Wrap `backend`. Set `notifies` if its database pushes commit notifications (PostgreSQL)."""
         super().__init__(backend)
         self._may_listen = notifies  # False once the backend is listening
         self._watchers: set[Callable[[CommitSummary], None]] = set()
@@ -103,7 +103,8 @@ class RemoteEngine(_BaseEngine):
     def watch(self, callback: Callable[[CommitSummary], None]) -> None:
         """Call `callback`, from any thread, after each commit that the database reports.
 
-        The first call opens a connection for notifications. It is shared, and stays open with the store.
+        The first call opens a connection for notifications. All callbacks share it, and it stays open until
+        the store is closed.
         """
         self._watchers.add(callback)
         if self._may_listen and self._closed_reason is None:
@@ -131,7 +132,10 @@ class RemoteEngine(_BaseEngine):
 
 
 class RemoteLoopWrites:
-    """The `LoopWrites` of a `RemoteEngine`. Transactions run in the engine's threads, not on the loop."""
+    """Submits write operations from an event loop to a PostgreSQL or D1 engine.
+
+    Transactions run in the engine's threads, not on the loop.
+    """
 
     def __init__(self, engine: RemoteEngine, loop: asyncio.AbstractEventLoop) -> None:
         self._engine = engine
@@ -146,7 +150,7 @@ class RemoteLoopWrites:
         return future
 
     def forget_changes(self) -> None:
-        """Make `changed` ignore the commits so far."""
+        """Discard pending commit notifications, so that `changed()` waits for a new commit."""
         self._changed.clear()
 
     async def changed(self, queues: Collection[str]) -> None:
@@ -216,7 +220,10 @@ class RemoteLoopEngine(_BaseEngine):
         self._backend.listen(on_loop)
 
     def commit_mark(self) -> object:
-        """Return None, because other processes do not announce a commit that has no event."""
+        """Return None, because this engine needs a query to detect other processes' commits.
+
+        Notifications are not enough, since some commits do not send one.
+        """
         return None
 
     def _deliver(self, jobs: list[Job]) -> None:

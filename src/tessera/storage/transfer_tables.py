@@ -97,7 +97,7 @@ def after(table: Table, start: Row | None, placeholder: Callable[[int], str]) ->
 
 
 class BaseEndpoint(ABC):
-    """The base class of sources and targets, with the queries that are the same on every database."""
+    """The base class of a store move's source and target, with the queries that all databases share."""
 
     _META_TEXT = "value"  # the column of the `meta` table that holds text
 
@@ -141,7 +141,7 @@ class _Store(Protocol):
         """Yield a table's rows after key `start`, in key order."""
 
     def close(self) -> None:
-        """Close the database. A target keeps the copied data, so that the copy can be resumed."""
+        """Close the database. Rows already copied into it are kept, so an interrupted move can resume."""
 
 
 class Source(_Store, Protocol):
@@ -157,10 +157,10 @@ class Target(_Store, Protocol):
     """The destination of a copy. It cannot be opened as a store until the copy is complete."""
 
     def begin(self, identity: str) -> bool:
-        """Prepare to receive a copy of the store that `identity` identifies.
+        """Prepare to receive a copy of a store. `identity` is the source's id and current state.
 
-        Return True if an interrupted copy of that store can be resumed. A partial copy of a different store
-        is discarded.
+        Returns True if an interrupted copy with the same `identity` can be resumed. Any other partial copy is
+        discarded.
         """
 
     def clear(self) -> None:
@@ -176,10 +176,10 @@ class Target(_Store, Protocol):
         """Return a row as this database would store it. Some databases cannot store all text unchanged."""
 
     def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
-        """Run a catalogue statement once per parameter set, atomically."""
+        """Run the SQL statement named `statement` once per parameter set, atomically."""
 
     def look(self, query: Verb, *args: Any) -> Any:
-        """Run a read-only operation on the copied data."""
+        """Run the read-only operation `query` on this database, even though the copy is incomplete."""
 
     def finish(self) -> None:
         """Mark the copy as complete, so that it can be opened as a store."""

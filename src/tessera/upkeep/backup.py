@@ -49,19 +49,20 @@ class BaseKeeper:
         return self._engine.submit(store_restored, 0, "[]").result()
 
     def make_topic(self) -> MadeTopic:
-        """Create a topic in the ordered log, such as Hedera.
+        """Create a topic (a public, ordered message log), for example on the Hedera network.
 
-        Each role in a workspace has one topic. The order of its messages decides which worker wins a lite
-        claim.
+        Each role in a workspace has one topic. When workers claim a task through a topic, the order of their
+        messages decides who gets it.
         """
         return MadeTopic(run_steps(self._log.make_topic(), self._engine, OWNER))
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> TopicsVerified:
-        """Check that the store and the ordered log agree on which worker won each lite claim.
+        """Check that the store's claim winners match the public message logs (topics) that decided them.
 
-        Checks the log's topic `topic_id`, or all topics if `topic_id` is None.
+        Checks the topic `topic_id`, or all topics if it is None. If `mirror` is given, messages are read from
+        that Hedera mirror node (read API).
         """
         if mirror is None:
             return run_steps(verify_topics(topic_id, self._log, on_progress), self._engine, OWNER)
@@ -88,7 +89,7 @@ class DatabaseKeeper(BaseKeeper):
     """Maintenance operations for an open PostgreSQL store."""
 
     def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> NoReturn:
-        """Raise `InvalidRequest` with a message that recommends PostgreSQL's own backup tools."""
+        """Always raise `InvalidRequest`: a PostgreSQL store must be backed up with PostgreSQL's tools."""
         raise InvalidRequest(
             "use PostgreSQL's own tools to back up this store: `pg_dump --format=custom` for a snapshot, or "
             "`pg_basebackup` with WAL archiving for point-in-time recovery"
@@ -138,8 +139,8 @@ def restore(
 ) -> Restored:
     """Restore the backup `file` as the store at `path`.
 
-    The backup is copied, and the copy is upgraded and verified. The copy then starts a new epoch, which
-    invalidates all leases and fencing tokens issued earlier. Finally, the copy atomically replaces the store.
+    The backup is copied, and the copy is upgraded and verified. All leases and fencing tokens issued earlier
+    are invalidated. Finally, the copy atomically replaces the store.
 
     Fails if the store is in use, if the store exists and `force` is false, or if the backup fails
     verification and `unsound` is false.

@@ -36,7 +36,7 @@ _FIX_PERMISSIONS = "run as the user who owns the store, or change the permission
 
 
 def doctor(path: str, runtime: Runtime, *, patience_seconds: float = BUSY_SECONDS_MAX) -> Diagnosis:
-    """Check a store's file, disk, locks, integrity, clock and overdue work. Changes nothing."""
+    """Check a SQLite store's file, disk, locks, integrity, clock and queues. Changes nothing."""
     facts, files, times = probe(path, int(patience_seconds * 1_000)), figures.of_files(path), None
     advice = [*_check_file(facts, path), *_check_environment(facts), *_check_disk(files)]
     if facts.is_store and facts.refusal is None:
@@ -212,7 +212,7 @@ def _check_clock(times: TimeFigures) -> Iterator[Advice]:
 
 
 def late(times: TimeFigures) -> Iterator[Advice]:
-    """Report overdue leases and tasks, and whether the reaper is keeping up with them."""
+    """Report expired leases and late tasks, and whether the reaper (their cleanup job) keeps up."""
     ago = times.reaped_seconds_ago
     last_run = "has never run" if ago is None else f"last ran {int(ago)} s ago"
     overdue = False

@@ -16,7 +16,7 @@ from tessera.upkeep.models import Advice, Diagnosis
 
 
 def doctor(url: str, runtime: Runtime) -> Diagnosis:
-    """Check the database, server settings, connections, schema and overdue work. Changes nothing."""
+    """Check a PostgreSQL store's server settings, connections, schema and queues. Changes nothing."""
     return diagnose(probe(url, runtime, figures.of_time, contents))
 
 

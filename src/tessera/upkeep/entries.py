@@ -1,9 +1,12 @@
-"""The entry types of the export format. Each line of an export file is one entry. See docs/guides/export.md.
+"""The entry types of the export format. Each line of an export file is one entry.
 
-A new field needs a default, so that older files can still be read. Readers reject unknown fields and entry
-types, so adding either requires incrementing `FORMAT`. A field that was added in format 2 is `UNSET` when it
-has no value. In a format 1 export, such a field is always `UNSET`. Format 1 also has no removed
-tasks, limits, pauses, schedules, edits, feeds or objects.
+To change the format, increment `FORMAT`, because readers reject unknown fields and entry types. Give every
+new field a default, so that older files can still be read.
+
+Fields added in format 2 default to `UNSET`, which omits them from the file. Format 1 never sets them, and has
+no entries for removed tasks, limits, pauses, schedules, edits, feeds or objects.
+
+See docs/guides/export.md.
 """
 
 from __future__ import annotations
@@ -170,7 +173,7 @@ class NoteEntry(Model, frozen=True, tag="note"):
 
 
 class JobEntry(Model, frozen=True, tag="job"):
-    """A model job (LLM usage record) of a task."""
+    """The record of an LLM call that a task made, with its token usage and cost."""
 
     task_id: KnownId
     job_id: str
@@ -186,7 +189,10 @@ class JobEntry(Model, frozen=True, tag="job"):
 
 
 class TranscriptLine(Model, frozen=True, tag="transcript"):
-    """An entry of a task's transcript. Its `size` bytes end at `cursor`."""
+    """One entry of a task's transcript.
+
+    `cursor` is the byte offset in the transcript at which the entry ends, and `size` is the entry's length.
+    """
 
     task_id: KnownId
     cursor: Version
@@ -202,7 +208,11 @@ class TranscriptLine(Model, frozen=True, tag="transcript"):
 
 
 class StepEntry(Model, frozen=True, tag="step"):
-    """A durable step. Its documents are JSON text in strings, so that no JSON parser alters them."""
+    """A durable step: a call within a task whose result is recorded, so that retries skip it.
+
+    `output_json` and `detail_json` hold JSON as strings, so that tools that process the export cannot alter
+    it.
+    """
 
     task_id: KnownId
     key: StepKey
@@ -223,9 +233,10 @@ class StepEntry(Model, frozen=True, tag="step"):
 
 
 class StepChunkEntry(Model, frozen=True, tag="step_chunk"):
-    """One MiB of a step's blob, in base64. `size` is that of the whole blob, and `chunk` counts from 0.
+    """A base64 chunk of up to 1 MiB from a blob that a durable step uses.
 
-    The chunks precede the step that uses them, and are exported even with `--no-blobs`.
+    `size` is the size of the whole blob, and `chunk` is the zero-based index. Chunks precede the step that
+    uses them, and are exported even with `--no-blobs`.
     """
 
     task_id: KnownId
@@ -277,7 +288,7 @@ class RemovedReceipt(Model, frozen=True):
 class Tombstone(Model, frozen=True):
     """A record that describes a dead task, to warn agents who are about to try similar work.
 
-    `words` holds search terms from the task's brief.
+    `words` holds search terms from the task's input.
     """
 
     value: Document
@@ -408,9 +419,9 @@ def read_entry(document: bytes) -> Entry:
     try:
         kind = _KINDS.get(msgspec.json.decode(document, type=_Typed).type)
     except RecursionError as error:
-        raise InvalidRequest("nested too deeply") from error
+        raise InvalidRequest("the entry's JSON is nested too deeply") from error
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise InvalidRequest('not an object with a type: each entry needs a "type" string') from error
+        raise InvalidRequest('the entry is not a JSON object with a string in its "type" field') from error
     if kind is None:
         raise InvalidRequest(f"type: must be one of {', '.join(_KINDS)}")
     return decode(document, kind)

@@ -75,10 +75,11 @@ class Audit:
     """
 
     def __init__(self, removed: int = 0, restores: Mapping[int, int] = MappingProxyType({})) -> None:
-        """Start an audit.
+        """Start checking the event log.
 
-        `removed` is the number of events that retention removed. A restore makes event numbers jump, so
-        `restores` records each jump: `{9000: 41}` means that restore event 9000 directly follows event 41.
+        `removed` is the number of events that retention deleted. Restoring a backup makes event numbers jump,
+        and `restores` lists those expected gaps: `{9000: 41}` means that event 9000 directly follows event
+        41.
         """
         self._tasks: dict[int, _History] = {}
         self._removed, self._restores = removed, restores
@@ -87,7 +88,10 @@ class Audit:
         self._at = 0
 
     def event(self, event: EventToCheck, *, task_was_removed: bool = False) -> Iterator[tuple[str, str]]:
-        """Check the next event in sequence."""
+        """Check that `event` validly follows the previous events. Yield (item, problem) pairs.
+
+        This checks the event's number and timestamp, and the change to its task's state.
+        """
         item = f"event {event.seq}"
         if self._removed:
             self._missing += self._restores.get(event.seq, event.seq - 1) - self._seq

@@ -55,17 +55,15 @@ _NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
 def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: ExportEntries) -> Exported:
     """Return one page of an export.
 
-    Tasks come oldest first, each followed by its results, inputs, questions, notes and model jobs. A page
-    ends after about 4 MiB. Tasks in workspaces are omitted. Set `format` to 4 for a complete export. Earlier
-    formats omit the data that older versions of Tessera cannot import.
+    Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
+    page ends after about 4 MiB. Tasks in workspaces are omitted. Set `format` to 4 for a complete export.
+    Earlier formats omit the data that older versions of Tessera cannot import.
     """
     grants.require_admin(caller)
     if request.format < (needed := LATER_PARTS.get(request.what, 1)):
-        raise InvalidRequest(
-            f"format: set it to {needed}, because earlier formats cannot export {request.what}"
-        )
+        raise InvalidRequest(f"format: exporting {request.what} needs format {needed} or later")
     if request.format == 1 and request.what not in ("tasks", "notes", "records"):
-        raise InvalidRequest(f"format: set it to 2, because format 1 cannot export {request.what}")
+        raise InvalidRequest(f"format: exporting {request.what} needs format 2 or later")
     reader = _Reader(tx, caller, request)
     entries: list[Raw] = []
     size, after = 0, None
@@ -266,7 +264,7 @@ class _Reader:
             store, key, version = rows[-1].store, rows[-1].key, rows[-1].version
 
     def pauses(self) -> Pages:
-        """Yield the active timed pauses, one queue at a time."""
+        """Yield each queue's timed pauses that are still in effect, including those of kinds or resources."""
         numbers = [number for number in self._names if number > cursor_number(self._request.after)]
         rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
         for queue, group in groupby(rows, lambda row: row.queue):
@@ -282,7 +280,10 @@ class _Reader:
             )
 
     def shared_limits(self) -> Pages:
-        """Yield the shared limits by name. For some of the queues, yield those that match their resources."""
+        """Yield the resource limits that are shared across queues, sorted by resource name.
+
+        If only some queues are exported, yield only the limits that apply to those queues.
+        """
         if self._request.queues is None and self._caller.queues is None:
             rows = set(self._tx.all("shared_limits_page"))
         else:

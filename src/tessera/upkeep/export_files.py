@@ -27,8 +27,8 @@ _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its o
 def feeds(tx: Transaction, after: str) -> Pages:
     """Yield the items of each feed in order.
 
-    A restore can make a feed skip cursors: its last item may have cursor 7 while its counter is at 100. The
-    last item is then followed by a `FeedHeadEntry`, which holds the counter.
+    Restoring a backup makes a feed's cursor jump ahead of its last item. For such a feed, a `FeedHeadEntry`
+    with the current cursor is yielded together with the last item.
     """
     feed, _, last = after.partition("/")
     number, cursor = cursor_number(feed), cursor_number(last)

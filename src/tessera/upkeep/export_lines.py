@@ -46,8 +46,8 @@ def exported(
             store.export_entries("records", limit=1)
         except Forbidden as error:  # fail before writing any output
             raise Forbidden(
-                "exporting records needs a key with the store scope: use one, or export the queues by name, "
-                "without records"
+                "exporting records needs an API key with the `store` scope: use such a key, or export "
+                "the queues by name, without records"
             ) from error
     format = max([FORMAT_MIN, *(needed for what, needed in LATER_PARTS.items() if _has(store, what, names))])
     yield {
@@ -147,7 +147,7 @@ class _BlobReader:
         self._seen: set[str] = set()
 
     def referred_to(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
-        """Yield the blobs whose hashes appear in the entries."""
+        """Yield an export line for each blob whose hash appears in `entries`."""
         for found in _HASH.findall(strict_json(entries)):
             yield from self._line(found.decode())
 

@@ -21,10 +21,12 @@ _COPIED: Final = frozenset(StepEntry.__struct_fields__) - {"blobs", "recorded_at
 
 
 def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[str, str]) -> Pages:
-    """Yield the steps of the tasks in `queues` (a JSON array of numbers), task by task.
+    """Yield the durable steps of the tasks in `queues`, a JSON array of queue numbers.
 
-    Each step is preceded by the chunks of its blobs, so a step that is recorded during the export is never
-    exported without them. A cursor is a task's serial, a step's number, and how many of its chunks are done.
+    The chunks of a step's blobs are yielded just before the step. Exporting them in a separate pass could
+    miss the blobs of steps that are recorded in between.
+
+    Cursors have the form `TASK_SERIAL/STEP_NUMBER/CHUNKS_EXPORTED`.
     """
     serial, number, done = map(cursor_number, (*after.split("/", 2), "", "")[:3])
     page = dict(queues=queues, limit=min(limit, _STEPS_PER_READ))
@@ -53,7 +55,10 @@ def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[s
 def _chunks(
     tx: Transaction, step: StepOfTask, hashes: list[str], skipped: int
 ) -> Iterator[tuple[int, StepChunkEntry]]:
-    """Yield the chunks of a step's blobs after the first `skipped`, each with the count so far."""
+    """Yield `(count, chunk)` for the chunks of a step's blobs, counting from 1.
+
+    The first `skipped` chunks are left out, because an earlier page has exported them.
+    """
     count = 0
     for sha256 in dict.fromkeys(hashes):
         blob = tx.one("step_blob_named", serial=step.serial, sha256=sha256)

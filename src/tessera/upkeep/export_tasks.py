@@ -80,7 +80,8 @@ class TaskPage:
     def _task(self, row: TaskRow) -> TaskEntry:
         """Return a task's entry in export format 1.
 
-        A damaged brief is exported as null. An import then skips the task and reports it.
+        If `brief`, the task's input, is damaged, it is exported as null. An import then skips the task and
+        reports it.
         """
         brief = self._briefs.get(row.serial)
         if brief is None:
@@ -237,13 +238,13 @@ class TaskPage:
 def removed(
     tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
 ) -> dict[int, RemovedEntry]:
-    """Return export entries for the tasks that retention removed.
+    """Return export entries for tasks that retention has deleted, of which only receipts remain.
 
-    `leaves` is one page of receipts from the Merkle tree. A task is included only if its last receipt is on
-    this page. That receipt's leaf number is the task's key in the returned dict.
+    `leaves` is one page of those receipts, which are the leaves of a Merkle tree. A task is included only if
+    its last receipt is on this page. The result is keyed by that receipt's leaf number.
 
-    The tree also holds receipts of tasks that still exist but whose outputs were removed. Those tasks are
-    skipped here, because their receipts are exported with their results.
+    Tasks that still exist and have lost only their outputs are skipped, because their receipts are exported
+    with their results.
     """
     last = {
         removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues

@@ -16,7 +16,7 @@ def of_files(path: str) -> FileFigures:
 
 
 def of_time(tx: Transaction, runtime: Runtime) -> TimeFigures:
-    """Measure clock skew, the time since the reaper last ran, and overdue work."""
+    """Measure clock skew, each queue's expired leases and late tasks, and when `reap` last ran."""
     last_instant: int = tx.one("last_instant").value or 0
     reaped = tx.one("reaper_last_run")
     late: list[Late] = tx.all("late", now=tx.now)

@@ -89,7 +89,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
 
 
 class _Batch:
-    """Plans the import of all the entries in one request, in the order given."""
+    """Validates the entries of one import request in order, and collects the writes they need."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self.tasks = Tasks(plan, entries)
@@ -142,9 +142,9 @@ def _read(document: Raw, index: int) -> Entry:
 
 
 def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
-    """Return the (queue, kind, effect class) of each task in `entries`.
+    """Return the (queue, kind, effect class) combinations that the tasks in `entries` use.
 
-    Skip tasks that the caller cannot import.
+    The effect class is a task's allowed side effects. Tasks that the caller may not import are skipped.
     """
     lanes = set()
     for entry in entries:
@@ -161,7 +161,7 @@ def _add_lanes(lanes: list[Lane], tx: Transaction, runtime: Runtime) -> int:
 
 
 def _name(entry: Entry) -> str:
-    """Return the key that identifies a skipped entry in the response's `passed_over`."""
+    """Return the name under which a skipped entry is listed in the import's report."""
     match entry:
         case RecordEntry():
             return f"{entry.store}/{entry.key}/{entry.version}"

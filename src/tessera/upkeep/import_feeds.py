@@ -50,7 +50,7 @@ class Feeds:
         return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
-        """Plan the import of one entry, which either adds a feed item or only advances the feed's cursor.
+        """Validate a feed entry, and queue the writes that add its item or advance the feed's cursor.
 
         Return False if the store already has the item, or if the feed has already reached that cursor.
         """
@@ -62,7 +62,7 @@ class Feeds:
             if feed.head >= entry.cursor:
                 return False
             if not feed.last:
-                raise LeftOut("none of the feed's items were imported")
+                raise LeftOut("the feed's cursor was not advanced, because none of its items were imported")
             self._advance(entry, entry.cursor)
             return True
         payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
@@ -87,13 +87,15 @@ class Feeds:
         """
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
-            raise Conflict("cannot continue this feed: the export lacks the item after the store's last one")
+            raise Conflict(
+                "importing would leave a gap between the store's items of this feed and the exported items"
+            )
         if unused_up_to > feed.head:
             self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
         feed.head = entry.cursor
 
     def close(self) -> None:
-        """Finish the plan. For each changed feed, save its latest cursor and notify waiting readers."""
+        """Queue the batch's final writes: save each changed feed's latest cursor, and notify its readers."""
         plan = self._plan
         for name, feed in self._feeds.items():
             if feed.head != feed.read_head:
@@ -108,4 +110,4 @@ class Feeds:
 
 
 def _conflict() -> Conflict:
-    return Conflict("the store's feed of this name has different items")
+    return Conflict("the store already has a feed with this name, and its items differ from the export's")

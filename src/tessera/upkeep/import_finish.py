@@ -1,7 +1,7 @@
 """Finish an import, after all entries have been loaded.
 
-There are three steps: link tasks to the relatives that came later in the export, release the waiting tasks
-that have nothing left to wait for, and unpause the queues. Each call finds the first step with work left and
+There are three steps: create the links to tasks that came later in the export, make waiting tasks ready if
+they have nothing left to wait for, and unpause the queues. Each call finds the first step with work left and
 processes one page of that work.
 """
 
@@ -21,11 +21,14 @@ from tessera.upkeep.rows import PendingLink
 
 
 def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
-    """Plan the next step of finishing an import. Return True if another call is needed.
+    """Add the next step of finishing an import to `plan`. Return True if another call is needed.
 
-    If this transaction also imports entries, set `is_busy` and list the queues that it pauses in `to_hold`.
-    Linking and releasing tasks then wait for the next call, because the new entries could change the rows
-    involved. Unpausing the queues does not have to wait.
+    The steps are to create postponed links between tasks, to make unblocked tasks ready, and to unpause the
+    queues in `names`.
+
+    Set `is_busy` if this transaction also imports entries. The first two steps are then left to the next
+    call, because the new entries could change the same rows. `to_hold` lists the queues that this transaction
+    pauses.
     """
     tx = plan.tx
     queues = plan.covered(names)

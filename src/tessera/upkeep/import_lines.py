@@ -44,7 +44,8 @@ def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], Non
             ended = line.get("type") == "end"
             if ended and line.get("lines") != count:
                 raise InvalidRequest(
-                    f"the export had {line.get('lines')} lines, but the import found {count}"
+                    f"the export had {line.get('lines')} lines, but the import found {count}: "
+                    "lines were added or removed, so use an unmodified export"
                 )
             entries = importer.take(_with_integers(line))
         for entry in entries:

@@ -46,7 +46,7 @@ class Objects:
         }
 
     def take_bucket(self, entry: BucketEntry) -> bool:
-        """Plan the import of a bucket. Return False if the store already has the bucket."""
+        """Queue the writes that import a bucket. Return False if the store already has the bucket."""
         plan, name, description = self._plan, entry.name, entry.description
         grants.require_store_scope(plan.caller)
         check_text_size(description, "description", DESCRIPTION_BYTES_MAX)
@@ -60,13 +60,13 @@ class Objects:
         elif stored.description == BUILT_IN_BUCKETS.get(name) and stored.bucket:
             plan.add("describe_bucket", bucket=stored.bucket, description=description)
         else:
-            raise LeftOut("the store already has a different description, which was kept")
+            raise LeftOut("the bucket already exists with a different description; the existing one was kept")
         self._buckets[name] = replace(stored, description=description)
         plan.record("bucket_defined", bucket=name)
         return True
 
     def take(self, entry: ObjectEntry) -> bool:
-        """Plan the import of one version of an object. Return False if the store already has that version."""
+        """Queue the writes that import an object version. Return False if the store already has it."""
         plan, name = self._plan, (entry.bucket, entry.key)
         grants.require_store_scope(plan.caller)
         if entry.bucket not in self._buckets:
@@ -80,13 +80,15 @@ class Objects:
         head = self._head(name)
         stored = self._version(name, row.version) if row.version <= head else None
         if conflict_name(entry) in plan.conflicts or stored not in (None, row):
-            raise Conflict("another object has this key")
+            raise Conflict("the store already has a different object with this key")
         if stored is not None:
             return False
         if row.version <= head:
             raise LeftOut("cannot add older versions to this object: the store already has newer versions")
         if head and (row.version != head + 1 or entry.oldest):
-            raise Conflict("cannot update this object: the export lacks the version after the store's latest")
+            raise Conflict(
+                "importing would leave a gap between the store's versions of this object and the export's"
+            )
         self._new.setdefault(name, {})[row.version] = row
         plan.add("import_object", row, bucket=entry.bucket)
         return True
@@ -104,7 +106,7 @@ class Objects:
         return self._plan.tx.one("object_version", bucket=bucket, key=name[1], version=version)
 
     def close(self) -> None:
-        """Plan the updates to the objects' current versions, the search index and the bucket totals."""
+        """Queue the batch's final writes: latest object versions, bucket totals and the search index."""
         plan = self._plan
         objects: Counter[str] = Counter()
         sizes: Counter[str] = Counter()

@@ -44,7 +44,8 @@ class LeftOut(Exception):
 class Conflict(LeftOut):
     """Raised when the export and the store use the same id for different things.
 
-    Later entries may refer to that id. Those entries must not be linked to the store's object.
+    The entry is skipped, and its id is remembered. Later entries that refer to the id are then not attached
+    to the unrelated task, record, feed or object in the store.
     """
 
 
@@ -95,7 +96,9 @@ class Plan:
             raise NotFound(f"queue {name} does not exist: define it first")
         grants.require_queue_access(self.caller, name)
         if queue.workspace_id is not None:
-            raise LeftOut("cannot import into a workspace's queue")
+            raise LeftOut(
+                "the destination queue belongs to a workspace, and workspaces do not support imports"
+            )
         return queue
 
     def covered(self, names: list[str] | None) -> list[QueueRow]:
@@ -107,7 +110,7 @@ class Plan:
         return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
 
     def add(self, statement: str, source: Struct | None = None, /, **values: object) -> None:
-        """Plan to write one row by running the named SQL statement.
+        """Queue a write of one row with the SQL statement named `statement`.
 
         The fields of `source` and the keyword arguments become the statement's parameters. Keyword arguments
         take precedence.
@@ -116,11 +119,11 @@ class Plan:
         self._rows[statement].append(SimpleNamespace(**fields | values))
 
     def count(self, change: UncountedChange) -> None:
-        """Plan to add imported history to the statistics. A time in the future counts as the present."""
+        """Queue a write that adds `change` to the queue statistics. A future time is clamped to now."""
         self.add("add_statistics_change", change, at=max(0, min(change.at, self.tx.now)))
 
     def then(self, step: Callable[[], object]) -> None:
-        """Add a step that runs after all rows have been written."""
+        """Register a function to call after all queued rows have been written."""
         self._steps.append(step)
 
     def record(self, event: str, queue: int | None = None, /, **data: object) -> None:
@@ -132,9 +135,10 @@ class Plan:
         return self._relatives.setdefault(task_id, Relatives(task_id))
 
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
-        """Make `other_id` a dependency of `task_id`, or an inherited child if `is_child` is 1.
+        """Queue the writes that make task `other_id` a dependency of the imported task `task_id`.
 
-        A requeue replaces a task with a new one, and the new task inherits the old task's children.
+        If `is_child` is 1, `other_id` becomes an inherited child instead: a child that `task_id` took over
+        from the task that it replaced in a requeue.
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)
@@ -143,7 +147,7 @@ class Plan:
         self.relatives(other_id).dependents += 1
 
     def wait(self, task_id: str, is_child: int, number: int = 1) -> None:
-        """Make a task wait for `number` more tasks: children if `is_child` is 1, otherwise dependencies."""
+        """Add `number` to a task's count of unfinished children, or of dependencies if `is_child` is 0."""
         relatives = self.relatives(task_id)
         relatives.pending_children += number * is_child
         relatives.pending_deps += number * (1 - is_child)

@@ -32,7 +32,7 @@ class Records:
         self._latest: dict[tuple[str, str], RecordRow] = {}
 
     def take(self, entry: RecordEntry) -> bool:
-        """Plan the import of one version of a record.
+        """Queue the writes that import one version of a record.
 
         Return False if the store already has that version, or had it until retention removed it.
         """
@@ -47,11 +47,13 @@ class Records:
             "/".join(name) in self._plan.conflicts
             or self._stored.get((*name, row.version), identity) != identity
         ):
-            raise Conflict("another record has this key")
+            raise Conflict("the store already has a different record with this key")
         if row.version <= head:
             return False
         if head and (row.version != head + 1 or entry.oldest):
-            raise LeftOut("cannot update this record: the export lacks the record's next version")
+            raise LeftOut(
+                "importing would leave a gap between the store's versions of this record and the export's"
+            )
         if not head:
             self._plan.count_removed("records", row.store, row.version - 1)
         self._plan.add("insert_record", row)
@@ -60,7 +62,7 @@ class Records:
         return True
 
     def close(self) -> None:
-        """Plan the updates to the imported records' current versions and to the search index."""
+        """Queue the batch's final writes: the records' latest version numbers and the search index."""
         plan = self._plan
         for (store, key), row in self._latest.items():
             if (read := self._read.get((store, key))) is None:
@@ -71,10 +73,10 @@ class Records:
 
 
 def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
-    """Plan the write of a tombstone, a record that describes a dead task.
+    """Queue the writes that store a tombstone, a record that describes a dead task.
 
     Tombstones warn agents who are about to try similar work. `words` holds search terms from the task's
-    brief.
+    input.
     """
     row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
     plan.add("insert_record", row)

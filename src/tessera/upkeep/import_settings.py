@@ -57,7 +57,7 @@ class Settings:
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
     def take(self, entry: Setting) -> bool:
-        """Plan the import of an entry. Return False if the store already has the entry."""
+        """Queue the writes that import `entry`. Return False if the store already has it."""
         match entry:
             case InstructionsEntry():
                 return self._take_instructions(entry)
@@ -69,7 +69,7 @@ class Settings:
                 return self._take_cost(entry)
 
     def close(self) -> None:
-        """Plan the writes for the imported pauses, with one step per queue."""
+        """Queue the batch's final writes, which apply the imported timed pauses to their queues."""
         plan = self._plan
         for name, pauses in self._new_pauses.items():
             plan.then(
@@ -97,7 +97,7 @@ class Settings:
 
     def _take_pause(self, entry: PauseEntry) -> bool:
         if entry.kind is not None and entry.resource is not None:
-            raise LeftOut("resource: a pause can have a kind or a resource, but not both")
+            raise LeftOut("resource: a pause entry can set `kind` or `resource`, but not both")
         queue, until = self._plan.queue(entry.queue), instant(entry.until, "until")
         key = queue.queue, entry.resource or "", entry.kind or ""
         if until <= max(self._paused.get(key, 0), self._plan.tx.now):
@@ -128,7 +128,9 @@ class Settings:
         slots.checked(due_slots.times_of(row))
         if (stored := self._schedules.get(row.name)) is not None:
             if _definition(stored) != _definition(row):
-                raise LeftOut("the store already has a different schedule with this name, which was kept")
+                raise LeftOut(
+                    "the store already has a different schedule with this name; the existing one was kept"
+                )
             return False
         plan.add("save_schedule", row)
         self._schedules[row.name] = row
@@ -140,7 +142,9 @@ class Settings:
         row = CostRow(*key, entry.jobs, entry.unpriced, entry.cost_usd)
         if (stored := self._costs.get(key)) is not None:
             if stored != row:
-                raise LeftOut("the store already has different costs for this day, which were kept")
+                raise LeftOut(
+                    "the store already has different costs for this day; the existing costs were kept"
+                )
             return False
         self._plan.add("keep_removed_cost", row)
         costs = UncountedChange(row.day * DAY_US, row.queue, row.worker, row.model)

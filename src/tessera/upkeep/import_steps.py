@@ -1,7 +1,8 @@
-"""Import durable steps and their blobs.
+"""Import durable steps (recorded calls within a task) and the blobs that they use.
 
-A blob's chunks precede the step that uses it, and may span several batches. They are staged as an upload
-whose id is derived from the task and the hash, so that a later batch, or a repeated import, continues it.
+In an export, a blob's chunks come before its step, and may span several batches. The chunks are collected in
+an upload whose id is derived from the task id and the blob's hash. A later batch, or a repeated import, can
+therefore continue the same upload.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _DAMAGED: Final = "a blob of its steps is incomplete or does not match its hash"
 
 
 class Steps:
-    """The importer for the steps and step blobs of one batch."""
+    """Imports the durable steps (recorded calls) in one import request, and the blobs they use."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan
@@ -40,7 +41,7 @@ class Steps:
         self._chunks: dict[str, dict[int, bytes]] = {}  # those that this batch adds, by upload
 
     def take(self, entry: StepEntry, task: TaskRow | ImportedTask) -> bool:
-        """Plan the import of a step. Return False if the store already has it."""
+        """Queue the writes that import a durable step. Return False if the store already has it."""
         fields = {name: value for name, value in asdict(entry).items() if name in NewStep.__struct_fields__}
         step = NewStep(
             **fields, output=Raw(entry.output_json.encode()), detail=Raw(entry.detail_json.encode())
@@ -48,7 +49,7 @@ class Steps:
         columns = stored_steps.columns(step, "")
         if (known := self._hashes.get((entry.task_id, entry.key))) is not None:
             if known != columns["sha256"]:
-                raise LeftOut("the store has a different step with the same key, which was kept")
+                raise LeftOut("the store has a different step with the same key; the existing step was kept")
             return False
         if entry.attempt > task.attempts and not entry.inherited:
             raise LeftOut(OUTDATED)
@@ -68,7 +69,7 @@ class Steps:
         return True
 
     def take_chunk(self, entry: StepChunkEntry, task: TaskRow | ImportedTask) -> bool:
-        """Plan the import of a chunk of a step's blob. Return False if the store already has it."""
+        """Queue the writes that import a chunk of a step's blob. Return False if it is already stored."""
         if self._blob(task, entry.sha256) is not None:
             return False
         tx, number, data = self._plan.tx, entry.chunk, entry.data
@@ -95,7 +96,7 @@ class Steps:
         return True
 
     def _matches(self, upload: str, last: StepChunkEntry) -> bool:
-        """Return True if the staged chunks, followed by the last one, have the blob's hash."""
+        """Return True if the chunks already in `upload`, plus the chunk `last`, match the blob's hash."""
         digest, added = hashlib.sha256(), self._chunks[upload]
         for number in range(stored_blobs.chunks_in(last.size) - 1):
             digest.update(added.get(number) or self._plan.tx.one("chunk", upload=upload, chunk=number).bytes)

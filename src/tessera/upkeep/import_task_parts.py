@@ -1,6 +1,7 @@
-"""Import the data that belongs to tasks: results, inputs, questions, notes, model jobs, edits, transcripts.
+"""Import the data that belongs to tasks, such as results, questions, notes and transcripts.
 
-Also import steps, through `import_steps.py`, and the ids and receipts of tasks that retention removed.
+This also covers inputs, LLM call records, edits, durable steps (through `import_steps.py`), and the ids and
+receipts of tasks that retention removed.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class TaskParts:
         self._key_hashes = removed_tasks.taken_hashes(tx, hashes)
 
     def take(self, entry: TaskPart) -> bool:
-        """Plan the import of an entry that belongs to a task.
+        """Queue the writes that import a result, note or other entry that belongs to a task.
 
         Return False if the store already has the entry, or if retention has removed the task from the store.
         """
@@ -126,7 +127,10 @@ class TaskParts:
                 return self._steps.take_chunk(entry, task)
 
     def take_removed(self, entry: RemovedEntry) -> bool:
-        """Plan the import of a removed task's id and receipts. Return False if the store has them already."""
+        """Queue the writes that import the id and receipts of a task that retention has deleted.
+
+        Returns False if the store already has them.
+        """
         plan, task_id = self._plan, entry.task_id
         queue = plan.queue(entry.queue)
         grants.require_task_access(plan.caller, queue.name, entry.kind)
@@ -135,7 +139,9 @@ class TaskParts:
         removed_on = day(entry.removed_on, "removed_on")
         times = [instant(item.at, "receipts.at") for item in entry.receipts]
         if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
-            raise LeftOut("a removed task must have finished, but its last receipt shows that it had not")
+            raise LeftOut(
+                "invalid entry: the task is listed as removed, but its last receipt is not in a final state"
+            )
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
             created_at = instant(entry.tombstone.created_at, "tombstone.created_at")
@@ -174,7 +180,8 @@ class TaskParts:
         elif (task := self._tasks.stored.get(task_id) or self._tasks.new.get(task_id)) is not None:
             if task.state not in ENDED:
                 raise LeftOut(
-                    "the exported task has finished, but the store has an unfinished task with this id"
+                    "the exported task has finished, but the store has an unfinished task with this id: "
+                    "import into a new store"
                 )
             found = {self._tokens.get((task_id, item.fencing_token), "") for item in entry.receipts} - {""}
             state, at = task.state, task.updated_at
@@ -284,7 +291,7 @@ class TaskParts:
         return True
 
     def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
-        """Plan the import of a question, note or model job, whose id is `name`.
+        """Queue the write that imports a question, note or LLM call record with the id `name`.
 
         Return False if the store already has a row with that id for the same task.
         """
@@ -293,7 +300,9 @@ class TaskParts:
             if found[0] != entry.task_id:
                 raise LeftOut(f"another {kind} has this id")
             if int(found[1]) < changed_at:
-                raise LeftOut(f"the store has an earlier state of this {kind}, which was kept")
+                raise LeftOut(
+                    f"the store has an earlier state of this {kind}, and an import never overwrites data"
+                )
             return False
         self._named[kind, name] = entry.task_id, str(changed_at)
         self._plan.add(statement, entry, **row)
@@ -307,7 +316,7 @@ class TaskParts:
             raise LeftOut(_DIVERGED)
         brief = optional_document(entry.brief, "brief", BRIEF_BYTES_MAX)
         if brief is not None and briefs.digest(brief) != entry.sha256:
-            raise LeftOut("the task's brief does not match its hash")
+            raise LeftOut("this edit is damaged: its `brief` (task input) does not match its `sha256`")
         self._plan.add(
             "import_edit",
             entry,
@@ -325,10 +334,9 @@ class TaskParts:
 def _answer(entry: QuestionEntry) -> str | None:
     """Return a question's answer as JSON text, or None if no answer should be stored.
 
-    JSON null is a valid answer. It means "no answer" in only two cases:
-
-    - The question is still open.
-    - The question parked its task. The answer is then stored as the task's input instead.
+    A null in the export is normally a real answer, and is returned as "null". It gives None if the question
+    is unanswered, or if the task waited for the answer, which is then stored as the task's resume input
+    instead.
     """
     if entry.answered_at is None or entry.park is not None:
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)

@@ -100,7 +100,7 @@ class Tasks:
         return self.stored.get(task_id) or self.new.get(task_id)
 
     def take(self, entry: TaskEntry) -> bool:
-        """Plan the import of a task. Return False if the store already has the task."""
+        """Queue the writes that import a task. Return False if the store already has the task."""
         plan, task_id = self._plan, entry.task_id
         queue = plan.queue(entry.queue)
         if self._is_known(entry):
@@ -154,7 +154,7 @@ class Tasks:
         return True
 
     def close(self) -> None:
-        """Plan the batch's final writes: unique keys, resource groups, task counts and events."""
+        """Queue the batch's final writes: unique keys, concurrency limit state, task counts and events."""
         for _, row in sorted(self._keys.items()):
             self._plan.add("hold_unique_key", **row)
         unlimited = task_groups.unlimited(self._tx, self.new.values())
@@ -180,7 +180,7 @@ class Tasks:
         created_at = instant(entry.created_at, "created_at")
         if leaves := self.removed.get(entry.task_id):
             if leaves[-1].kind != entry.kind or leaves[0].at < created_at:
-                raise Conflict(f"{OTHER_TASK}, and retention has removed it")
+                raise Conflict(f"{OTHER_TASK}: retention has removed that task, but its id cannot be reused")
             return True
         existing = self.stored.get(entry.task_id) or self.new.get(entry.task_id)
         if existing is None:
@@ -279,8 +279,11 @@ class Tasks:
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
         """Report each link that cannot be imported, such as a link to a missing parent or dependency.
 
-        Return True if a requeue of this task would need one of the missing tasks. A second import of the same
-        export reports the same links, except links to tasks that retention has since removed.
+        Returns True if a dependency, child or requeued copy is missing. The caller then prevents a dead or
+        cancelled task from being requeued, because it would run without its inputs.
+
+        Importing the same export again reports the same links, except links to tasks that retention has since
+        removed.
         """
         inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
@@ -320,9 +323,10 @@ class Tasks:
             self._keys[row.queue, entry.unique_key] = dict(key, queue=row.queue, unique_before=before)
 
     def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
-        """Return True if the imported task can keep its unique key.
+        """Return True if the imported task may hold its unique key, which prevents duplicate tasks.
 
-        If another task already holds the key and this task still needs it, report the clash.
+        Returns False if it has no key, has given it up, or another task holds the key. If both tasks are
+        still within their uniqueness period, the clash is added to the import's report.
         """
         if entry.unique_key is None or entry.unique_key_released:
             return False
@@ -346,8 +350,7 @@ class Tasks:
 def _inputs(entry: TaskEntry) -> dict[str, int]:
     """Return the tasks whose results this task needs, as `{task_id: is_child}`.
 
-    `is_child` is 0 for a dependency. It is 1 for a child that this task inherited from the task it replaced
-    in a requeue.
+    `is_child` is 0 for a dependency, and 1 for a child that was inherited in a requeue.
     """
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 

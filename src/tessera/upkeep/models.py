@@ -49,7 +49,11 @@ class BackedUp(Answer, frozen=True):
 
 
 class Epoch(Answer, frozen=True):
-    """A summary of how a restore invalidated the leases and fencing tokens issued before it."""
+    """The result of invalidating all earlier leases and fencing tokens after a restore.
+
+    `epoch` is the number from which fencing tokens, feed cursors and event numbers continue. The other
+    numbers count the leases, tokens, API keys and approvals that were affected.
+    """
 
     epoch: int
     restored_at: str
@@ -89,8 +93,8 @@ class Moved(Answer, frozen=True):
 class Advice(Answer, frozen=True):
     """The result of one `doctor` check.
 
-    `level` is `fine`, `note` (worth knowing) or `act` (needs action). `says` describes what was found, and
-    `do` suggests a fix.
+    `level` is `fine`, `note` (worth knowing) or `act` (needs action). The `says` field holds the finding, and
+    the `do` field holds the suggested fix.
     """
 
     subject: str
@@ -107,7 +111,7 @@ class FileFigures(Answer, frozen=True):
 
 
 class LateQueue(Answer, frozen=True):
-    """A queue's overdue work: its numbers of expired leases and overdue tasks.
+    """The numbers of expired leases and overdue tasks in a queue that are still unprocessed.
 
     `late_seconds` is how long the oldest of them has been overdue.
     """
@@ -118,10 +122,11 @@ class LateQueue(Answer, frozen=True):
 
 
 class TimeFigures(Answer, frozen=True):
-    """Clock skew, reaper activity and overdue work.
+    """Measurements of clock skew, and of delays in processing expired leases and due retries.
 
     `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp.
-    `reaped_seconds_ago` is null if the reaper has never run. `late` lists the queues with overdue work.
+    `reaped_seconds_ago` is the time since the reaper (the job that does this processing) last ran, or null if
+    it never has. `late` lists the queues that are behind.
     """
 
     clock_behind_seconds: float
@@ -146,11 +151,15 @@ class Diagnosis(Answer, frozen=True):
 class ExportEntries(Model, frozen=True):
     """A request for one page of an export. Set `after` to the previous page's `next`.
 
-    `what` selects the data. Format 1 supports `tasks` (with all their data), `notes` (about queues) and
-    `records`. Format 2 exports these in more detail. Format 2 also supports `queues`, `pauses`, `schedules`,
-    `feeds`, `buckets`, `objects`, `blobs`, `removed` (tasks that retention removed) and `costs` (of removed
-    tasks). `blobs` returns only hashes: use `get_blob` for the content. Format 3 adds `transcripts`, and
-    format 4 adds `steps`.
+    `what` selects the data. Each version of the export format, `format`, adds more choices:
+
+    - Format 1: `tasks` (with all their data), `notes` (about queues) and `records`.
+    - Format 2: `queues`, `pauses`, `schedules`, `feeds`, `buckets`, `objects`, `blobs`, `removed` (tasks that
+      retention removed) and `costs` (of removed tasks). Tasks and records also get more fields.
+    - Format 3: `transcripts`.
+    - Format 4: `steps` and `shared_limits`.
+
+    `blobs` returns only hashes. Use `get_blob` for the content.
     """
 
     what: Literal[
@@ -179,9 +188,9 @@ class ExportEntries(Model, frozen=True):
 class Exported(Answer, frozen=True):
     """A page of export entries, each with a `type`. `next` is the next page's cursor, or null at the end.
 
-    Format 2 adds two fields. `left_out` says why each omitted item could not be exported. `not_exported`
-    counts the data that belongs to no queue's export, such as events and API keys. It is set only on the
-    first page of `what=queues`.
+    `left_out` maps each item that could not be exported to the reason. `not_exported` counts store-wide data
+    that an export of queues does not include, such as events and API keys. It is set only on the first page
+    of `what=queues`.
     """
 
     entries: list[Document]
@@ -191,11 +200,13 @@ class Exported(Answer, frozen=True):
 
 
 class ImportEntries(Model, frozen=True):
-    """A request to import entries, in the order in which they were exported.
+    """A request to import a batch of entries, in the order in which they were exported.
 
-    After the last entries, send a request that sets `finish` and has no entries. Repeat that request until
-    `left` is false in the response. `finish` applies to the queues in `queues` (default: all). Set
-    `conflicts` to the conflicts that earlier responses listed.
+    In each request, pass the `conflicts` from all earlier responses. This keeps entries from being attached
+    to unrelated data that has the same id.
+
+    After the last batch, send a request with `finish` set and no entries. Repeat it until the response's
+    `left` field is false. This unpauses the queues in `queues` (default: all).
     """
 
     entries: Annotated[list[Document], Meta(max_length=limits.PAGE_MAX)]

@@ -28,13 +28,16 @@ from tessera.upkeep.rows import RestoreSizes
 
 
 def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: str) -> Epoch:
-    """Make a restored store safe to use, and record the restore in the event log.
+    """Invalidate everything issued before a restore, and record the restore in the event log.
 
-    Every counter jumps to the epoch, a number higher than any the store has issued. Leases are released
-    without counting a failure, and unused approvals expire.
+    Fencing tokens, feed cursors and event numbers jump to a new epoch, a number higher than any issued so
+    far. Leases are released without counting a failure, and unused approvals expire.
 
-    Two arguments describe the store that the backup replaced. `at_least` is the highest number it is known to
-    have issued. `revoked` is a JSON array of the ids of its revoked API keys, which are revoked here too.
+    Args:
+        tx: A transaction on the restored store.
+        runtime: The clock and test hooks.
+        at_least: The highest number that the overwritten store is known to have issued, or 0.
+        revoked: A JSON array of the ids of API keys revoked in the overwritten store. They are revoked again.
     """
     numbers: Numbers = tx.one("numbers")
     sizes: RestoreSizes = tx.one("restore_sizes", revoked=revoked, now=tx.now)

@@ -1,4 +1,4 @@
-"""The `reap` operation, which processes all overdue work."""
+"""The `reap` operation, which processes expired leases, due retries and other timed changes."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ class ProblemRow(Row, frozen=True):
 
 
 class BriefToCheck(Row, frozen=True):
-    """A task and its brief as bytes. `brief` is None if the store has no brief for the task."""
+    """A task's input (`brief`) and its stored hash, for verification. `brief` is None if missing."""
 
     serial: int
     task_id: str
@@ -165,7 +165,7 @@ class ExportedNote(Row, frozen=True):
 
 
 class ExportedJob(Row, frozen=True):
-    """A model job (LLM usage record) of a task."""
+    """The record of an LLM call that a task made, with its token usage and cost."""
 
     serial: int
     job_id: str
@@ -300,10 +300,10 @@ class NotExported(Row, frozen=True):
 
 
 class StoredPart(Row, frozen=True):
-    """A piece of task data that is already stored: a result, question, note, model job, input or edit.
+    """A result, question, note, LLM call record, input or edit that the importing store already has.
 
-    The meaning of `detail` depends on `type`. For a result, it is the receipt. For a question, it is the time
-    of the answer. For a model job, it is the time of the last update.
+    `detail` holds the receipt of a result, the answer time of a question, or the last update time of an LLM
+    call record.
     """
 
     type: str
@@ -402,13 +402,13 @@ class StepOfTask(StepRow, frozen=True):
 
 
 class StepBlobOfTask(StepBlobRow, frozen=True):
-    """A blob of a task's steps, with the task's id."""
+    """The metadata of a blob that a task's durable steps use, with the task's id."""
 
     task_id: str
 
 
 class StoredStep(Row, frozen=True):
-    """The hash of a step that the store has."""
+    """The key and hash of a durable step that the importing store already has."""
 
     task_id: str
     key: str

@@ -218,9 +218,10 @@ def _check_receipt(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> 
 
 
 def _compute_receipt(row: ResultToCheck, task_id: str) -> str:
-    """Recompute a result's receipt.
+    """Recompute a result's receipt hash.
 
-    Return a placeholder if the result's output or error is not valid text.
+    If the output or error is not valid text, return a message that says so. It never equals the stored hash,
+    so the result is reported as damaged.
     """
     try:
         error = None if row.error is None else row.error.decode()

@@ -1,1 +1,1 @@
-"""One reader for each plan format. A reader reports what a file says, and knows nothing about stores."""
+"""One parser for each plan format. Parsers only read files, and never access the store."""

@@ -11,7 +11,7 @@ from tessera.storage.d1.reads import Reads
 
 
 class Conflicts:
-    """The history of one transaction's aborted attempts, used to decide whether to keep retrying."""
+    """Tracks a transaction's aborted attempts, to decide whether to keep retrying."""
 
     def __init__(self) -> None:
         self._reason = ""

@@ -49,7 +49,10 @@ def copy(database: Database, target: SqliteTarget, on_progress: ProgressCallback
             with held(database):
                 _apply_changes(database, target, position, _last_change(database))
                 if _sizes(database) != [target.count(table) for table in large_tables()]:
-                    raise Unavailable("the copy does not match the store; try again", definite=True)
+                    raise Unavailable(
+                        "the local copy's row counts do not match the D1 store's; try again",
+                        definite=True,
+                    )
         finally:
             database.ask(list(_drop_triggers()))
 

@@ -78,7 +78,10 @@ class Database:
         ) from error
 
     def run(self, batch: Sequence[BoundStatement]) -> Answer:
-        """Run a batch as one transaction, without retries. Raises the same errors as `Worker.run`."""
+        """Run a batch of statements as one transaction, without retries.
+
+        Errors from `Worker.run`, such as `Unreachable`, `NoResponse` and `Rejected`, are passed on.
+        """
         since = self.runtime.elapsed_us()
         self.spent.round_trips += 1
         answer = self.worker.run(batch)
@@ -98,7 +101,7 @@ class Database:
             self._remembered[statement.name, values] = rows[0]
 
     def read(self, name: str, /, **params: object) -> Read:
-        """Build a `Read` from named parameters."""
+        """Return a `Read` (a statement name with positional values) for the given named parameters."""
         return Read(name, self.prepared[name].bind(params))
 
     def recall(self, name: str, /, **params: object) -> Any:

@@ -122,7 +122,11 @@ class D1LoopEngine(RemoteLoopEngine):
         super().__init__(partial(_Backend, self._database), self._database.meter, loop)
 
     def commit_mark(self) -> object:
-        """Return a constant, because `watch` reports every commit."""
+        """Return 0, because this engine does not need to be polled for changes.
+
+        Callers compare commit marks to detect commits that they were not notified of. This engine reports
+        every commit through `watch`, so its mark never changes.
+        """
         return 0
 
 

@@ -37,18 +37,21 @@ _SINGLE_COMPARISONS_MAX: Final = 8  # per statement; more reads are compared thr
 
 
 def require(condition: Part, name: str) -> BoundStatement:
-    """Return a statement that aborts its batch unless a condition holds."""
+    """Build an SQL statement that aborts its batch, reporting `name`, if `condition` is false."""
     return bind_named("lost", is_so=condition, what=f"lost {name} ")
 
 
 def conflict_in(error: Rejected) -> str | None:
-    """Return the name of the guard or unique constraint that aborted a batch, or None for other errors."""
+    """Return the name of the conflict check or unique constraint that aborted a batch.
+
+    Returns None if `error` has any other cause.
+    """
     found = _CONFLICT.search(str(error))
     return None if found is None else found[1] or found[0]
 
 
 def small(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
-    """Return statements that abort a batch if its results could exceed `RESULT_BYTES_MAX`.
+    """Build SQL checks that abort a batch if its results could exceed `RESULT_BYTES_MAX`.
 
     Each item of `sizes` is an SQL expression for the size of one result.
     """
@@ -88,9 +91,9 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Return True if `Prepared.each_is_now` can check many runs of this query in one SQL condition.
+    """Return True if many executions of this query can be checked for changes in one SQL condition.
 
-    It cannot if the query's `limit` or `offset` is a parameter.
+    That is not possible if the query's `limit` or `offset` is a parameter.
     """
     return _PAGING_PARAMETER.search(statement.text) is None
 
@@ -98,8 +101,8 @@ def compares_many(statement: Prepared) -> bool:
 def _conditions(statement: Prepared, expected: list[tuple[Read, list[str]]]) -> Iterator[BoundStatement]:
     """Yield SQL conditions that check whether a query still returns the same rows.
 
-    `expected` has one entry for each time the query was run. Large comparisons are split, so that no
-    parameter value exceeds D1's size limit.
+    `expected` holds the parameters and the row fingerprints of each earlier execution of the query. Large
+    comparisons are split, so that no parameter value exceeds D1's size limit.
     """
     together: list[tuple[object, ...]] = []
     are_many = len(expected) > _SINGLE_COMPARISONS_MAX and compares_many(statement)

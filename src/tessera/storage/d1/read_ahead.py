@@ -92,10 +92,11 @@ class ReadAhead:
                     yield _reads_after(read, varying, list(zip(*chosen, strict=True)))
 
     def _note_requests(self) -> None:
-        """Walk the requests and collect the lists that the operation may loop over.
+        """Collect the lists in the operation's requests, as candidates for predicting its next reads.
 
         Structs are grouped into lists by their type. Integers and strings are grouped by the name of the list
-        field that holds them, such as `task_ids`. Structs may form long chains and cycles, as in a workflow.
+        field that holds them, such as `task_ids`. The traversal is iterative and visits each struct once,
+        because requests can be deeply nested or cyclic.
         """
         pending: list[tuple[str, object]] = [("", self._requests)]
         seen: set[int] = set()
@@ -140,10 +141,10 @@ def _item(value: object) -> object:
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
-    """Yield one copy of `read` for each of `items`, as a loop over them would read.
+    """Yield the queries that a loop over `items` would make, using `read` as the template.
 
-    In each copy, the item's values replace the parameters at the positions in `varying`. The first copy is
-    for the item that `read` itself uses. If `read` uses none of the items, yield nothing.
+    In each query, an item's values replace the parameters at the positions in `varying`. The first query is
+    for the item that `read` itself uses. Yields nothing if `read` uses none of the items.
     """
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:

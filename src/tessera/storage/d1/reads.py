@@ -58,7 +58,7 @@ class Reads:
 
     @property
     def is_consistent(self) -> bool:
-        """True if no write was committed between the round trips."""
+        """True if all cached rows come from one snapshot, with no commit between their fetches."""
         return len(self.commits) <= 1
 
     @property
@@ -67,7 +67,7 @@ class Reads:
         return [read for read in self.used if read.name not in _IMMUTABLE]
 
     def read(self, name: str, params: dict[str, object]) -> Read:
-        """Build a `Read` from named parameters."""
+        """Return a `Read` (a statement name with positional values) for the given named parameters."""
         return Read(name, self._database.prepared[name].bind(params))
 
     def params(self, name: str) -> tuple[str, ...]:

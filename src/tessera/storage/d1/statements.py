@@ -1,4 +1,4 @@
-"""Translates catalogue statements, parameters and results for D1.
+"""Adapts the statements from the .sql files, and their parameters and results, for D1.
 
 D1 treats every JSON number as a double. Integer parameters are therefore sent as text and cast in SQL.
 Integer results are returned as text if they may exceed a double's precision. Bytes are sent as hex and
@@ -122,7 +122,10 @@ def decode_row(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
 
 
 class Prepared:
-    """A catalogue statement adapted for D1. It decodes rows, and builds SQL to detect changed rows."""
+    """A named SQL statement, adapted for D1.
+
+    It decodes result rows, and builds the SQL that checks at commit time whether a query's rows have changed.
+    """
 
     __slots__ = (
         "_compared_as",
@@ -220,12 +223,11 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return an SQL condition that is true if several earlier runs of this query would still give the
-        same rows.
+        """Return an SQL condition that checks that several earlier results of this query are unchanged.
 
-        The condition takes one parameter: a JSON array with one entry per run. An entry looks like `[param1,
-        param2, ..., expected]`, where `expected` is the string that `is_now` should produce for those
-        parameters.
+        The condition takes one parameter: a JSON array with one entry per earlier execution. Each entry is
+        `[param1, param2, ..., expected]`, where `expected` is the joined fingerprints of the rows that were
+        returned.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
@@ -234,8 +236,9 @@ class Prepared:
         )
 
     def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
-        """Return one fingerprint string per row of `rows_read`, sorted. `is_now` computes the same strings in
-        SQL.
+        """Return a sorted list with one fingerprint per row: a string for detecting changes to the row.
+
+        The SQL from `is_now` computes the same strings in the database.
         """
         fields = [(field, self._compared_as[field]) for field in self.compared_columns]
         return sorted(
@@ -356,7 +359,7 @@ def chunks(items: Iterable[Item], size: Callable[[Item], int], size_max: int) ->
 def combined(terms: Iterable[BoundStatement]) -> Iterator[tuple[list[str], list[object]]]:
     """Split SQL expressions into groups that each fit in one statement.
 
-    For each group, yield the expressions' SQL texts and their combined parameter values.
+    For each group, yields the expressions' SQL texts and their combined parameter values.
     """
 
     def percent_of_statement(term: BoundStatement) -> int:
@@ -396,8 +399,8 @@ def _for_one_row() -> Mapping[str, Prepared]:
 def for_one_row(name: str, values: Sequence[object]) -> BoundStatement:
     """Return the write statement `name`, bound to the `values` of one row.
 
-    Give `values` in the order of `prepared()[name].params`. For a multi-row statement, this uses the
-    single-row version from SQLite and reorders the values to match.
+    Give `values` in the order of `prepared()[name].params`. If the statement normally writes many rows from a
+    JSON array, its single-row equivalent is used instead.
     """
     statement = prepared()[name]
     if statement.as_rows:

@@ -28,7 +28,10 @@ class Write(NamedTuple):
 
     @property
     def changes_all(self) -> bool:
-        """True if the statement must change one database row for each entry in `rows`."""
+        """True if each entry in `rows` is expected to change a database row.
+
+        If fewer rows change, the batch is aborted as a conflict and retried.
+        """
         return self.name not in _DEPENDENCIES and not self.may_be_noop
 
 
@@ -115,7 +118,10 @@ class D1Transaction(RemoteTransaction):
         self.decided.write_any(name, [values(row) for row in rows])
 
     def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> None:
-        """Return None without running `step`, because reads cannot see buffered writes."""
+        """Return None without running `step`, because D1 does not support follow-up steps.
+
+        A follow-up must see the operation's writes, but on D1 they are not sent until the commit.
+        """
 
 
 class D1Snapshot(ReadOnly):

@@ -1,7 +1,7 @@
-"""A D1 database as the source or target of a store move.
+"""A D1 database as the source or target of `tessera migrate-store`.
 
-Other writers are blocked during the move. The target carries a marker until the copy is complete, and no
-process opens a database with that marker.
+Other writers are blocked during the move. The target is marked as incomplete until the copy ends. Tessera
+refuses to open a database with that mark.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def pages(
 
 
 class _Endpoint(BaseEndpoint):
-    """A D1 database that is locked against other writers."""
+    """The base class for the D1 source or target of a store move. It blocks other writers."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._open = ExitStack()

@@ -48,7 +48,7 @@ class NoResponse(Exception):
 
 
 class Unreachable(Unavailable):
-    """The Worker is unreachable or rate-limited. The batch did not run and is safe to retry."""
+    """The Cloudflare Worker is unreachable or rate-limited. The batch did not run, so retry it."""
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -86,12 +86,12 @@ class Address(NamedTuple):
 
 
 class Worker:
-    """A thread-safe HTTP connection pool for the database Worker."""
+    """A thread-safe HTTP client for the Cloudflare Worker that provides access to the D1 database."""
 
     def __init__(self, address: Address, environment: Mapping[str, str] = os.environ) -> None:
         secret = setting(environment.get(SECRET, ""))
         if not secret:
-            raise InvalidRequest(f"a store on D1 needs the secret of its Worker: set {SECRET}")
+            raise InvalidRequest(f"a store on D1 needs the secret of its Cloudflare Worker: set {SECRET}")
         if not (secret.isascii() and secret.isprintable()):
             raise InvalidRequest(f"{SECRET} must contain only printable ASCII characters")
         self._address = address
@@ -127,7 +127,8 @@ class Worker:
             response.read()
         except _BEFORE_SENDING as error:
             raise self._unavailable(
-                f"could not connect to its Worker ({type(error).__name__})", Unreachable
+                f"could not connect to its Cloudflare Worker ({type(error).__name__}); check the URL",
+                Unreachable,
             ) from error
         except httpx.HTTPError as error:
             raise NoResponse(type(error).__name__) from error
@@ -135,7 +136,9 @@ class Worker:
             try:
                 return msgspec.json.decode(response.content, type=Answer)
             except msgspec.MsgspecError as error:
-                raise self._unavailable("the response is not from a Tessera database Worker") from error
+                raise self._unavailable(
+                    "the response is not from Tessera's Cloudflare Worker: check the store's URL"
+                ) from error
         raise self._failure(response.status_code, _reason_of(response))
 
     def _failure(self, status: int, reason: str) -> Exception:
@@ -156,9 +159,9 @@ class Worker:
         if status == httpx.codes.CONFLICT:
             return Rejected(reason)
         if status == httpx.codes.UNAUTHORIZED:
-            return self._unavailable(f"its Worker rejected the secret: check {SECRET}")
+            return self._unavailable(f"its Cloudflare Worker rejected the secret: check {SECRET}")
         if status < httpx.codes.INTERNAL_SERVER_ERROR or reason.startswith(_NO_SECRET):
-            return self._unavailable(f"its Worker rejected the request ({status} {reason})")
+            return self._unavailable(f"its Cloudflare Worker rejected the request ({status} {reason})")
         return NoResponse(f"{status} {reason}".strip())
 
     def close(self) -> None:
@@ -171,7 +174,7 @@ class Worker:
 
 
 def _reason_of(response: httpx.Response) -> str:
-    """Return the Worker's error message from a response, or "" if the response came from another server."""
+    """Return the Cloudflare Worker's error message, or "" if the response came from another server."""
     try:
         return msgspec.json.decode(response.content, type=dict[str, str]).get("refused", "")
     except msgspec.MsgspecError:

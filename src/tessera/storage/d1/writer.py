@@ -143,7 +143,10 @@ class Writer:
             raise guards.request_too_large(error) from error
 
     def _attempt(self, jobs: list[Job], again: Sequence[Read]) -> None:
-        """Run jobs once and commit their writes. `again` lists extra reads to prefetch."""
+        """Run `jobs` once and commit their writes.
+
+        On a retry, `again` holds the queries that the previous attempt made, so that they can be prefetched.
+        """
         self._decided, self._settled = [], False
         self._pending.clear()
         self._reads = Reads(self._database, [job.args for job in jobs])
@@ -179,11 +182,11 @@ class Writer:
         self._reads.raise_failure()
 
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-        """Run an operation and return its outcome.
+        """Run an operation and return its result or error.
 
-        If the operation raises `Overdue`, do the overdue work in this batch. The operation cannot see that
-        work's writes until the batch commits. So if there are any, return `AGAIN` to retry the operation in
-        the next batch.
+        An operation raises `Overdue` if timed changes, such as lease expiries, must be applied first. They
+        are applied in this batch, but the operation cannot see them until the batch commits. In that case
+        this returns `AGAIN`, and the operation is retried in the next batch.
         """
         backlog, job.backlog = job.backlog, None
         passed_over = set() if backlog is None else backlog.passed_over
@@ -279,9 +282,7 @@ class Writer:
             yield bind_named("sweep_marks")
 
     def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
-        """Yield the reads to recheck at commit time. If one of them now returns different rows, the commit
-        fails.
-        """
+        """Yield the queries whose results must still be unchanged for the commit to succeed."""
         for entry in decided:
             for read in entry.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:
@@ -312,10 +313,10 @@ class Writer:
             yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
     def _was_committed(self) -> bool:
-        """Return True if the last batch was committed.
+        """Return True if the last batch was committed, after its response was lost.
 
-        The batch may still be on its way to D1, so this call first blocks it from committing late. Raises
-        `Unavailable` if the database does not respond in time.
+        The batch may still be in transit. This first marks the batch as abandoned, so that D1 rejects it if
+        it arrives later. Raises `Unavailable` if the database does not respond in time.
         """
         mark = dict(writer=self._name, number=self._number)
         try:

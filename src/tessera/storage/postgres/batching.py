@@ -1,4 +1,4 @@
-"""Batches a transaction's statements into round trips, and checks that every row read is locked.
+"""Batches a transaction's statements into round trips, and checks that it locked what it reads.
 
 Writes are queued and sent with the next round trip.
 """
@@ -157,7 +157,7 @@ class Batching:
             self.missing.add_tasks(unlocked, changed if changed > self.now else 0)
 
     def read(self, name: str, /, **params: object) -> Read:
-        """Build a `Read` from named parameters."""
+        """Return a `Read` (a statement name with positional values) for the given named parameters."""
         return Read(name, self.prepared(name).bind(params))
 
     def recall(self, name: str, /, **params: object) -> Any:

@@ -128,9 +128,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
 
 
 def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[RV]:
-    """Wrap one of psycopg's I/O generators. Call `connection.on_silence` each time a wait passes with no
-    data.
-    """
+    """Wrap a psycopg I/O generator, calling `connection.on_silence` whenever a wait times out."""
     silent, ready = 0.0, None
     while True:
         try:
@@ -337,7 +335,9 @@ def translate_error(error: Exception) -> TesseraError:
     if isinstance(error, psycopg.DataError) and _is_of_nul(error):
         return InvalidRequest("a string contains U+0000, which PostgreSQL cannot store: remove it")
     if isinstance(error, errors.UntranslatableCharacter | errors.CharacterNotInRepertoire):
-        return InvalidRequest("a string contains a character that the database cannot store: remove it")
+        return InvalidRequest(
+            "the request contains a character that is not valid in the database's encoding: remove it"
+        )
     for kind, detail in _MESSAGES.items():
         if isinstance(error, kind):
             return Unavailable(detail, definite=True)

@@ -98,10 +98,7 @@ class Database:
         connection.cursor_factory, connection.prepare_threshold = psycopg.RawCursor, 0
 
     def read_clock(self) -> None:
-        """Set this process's clock to the database's time. The local clock keeps running between queries.
-
-        This does not look at the store's latest timestamp. Each transaction does that itself.
-        """
+        """Synchronize this process's clock with the database server's current time."""
         scripted: dict[str, object] = {"scripted": self.clock.scripted()}
         opening = self.prepared["opening"].one(self._spare[0][0].execute, scripted)
         self.clock.instant(opening.now, 0)

@@ -5,9 +5,9 @@ may therefore depend on data that is not on disk yet, including the transaction'
 such a result, a thread forces a sync by running an empty synchronous transaction. Threads on all nodes that
 wait at the same time share that sync.
 
-PostgreSQL waits for a standby indefinitely. Tessera cancels the wait after a timeout and stops writing until
-a standby confirms again. Otherwise claims would keep committing without their leases ever reaching a worker,
-and each such claim would use up one of the task's attempts.
+With synchronous replication, PostgreSQL waits indefinitely for a standby to confirm a commit. Tessera cancels
+that wait after a timeout, and rejects writes until a standby responds again. Otherwise, each claim would
+commit on the primary but return an error. No worker would get the lease, yet the task would lose an attempt.
 """
 
 from __future__ import annotations
@@ -60,8 +60,8 @@ class Disk:
     ) -> None:
         """Wait until the data that a transaction read is durable. Call this if `is_safe` returned False.
 
-        A read does not always need a working standby. If nothing was written since a standby last confirmed a
-        commit, the data is already durable and this call succeeds.
+        With synchronous replication, data is durable only once a standby has confirmed it. If the standby is
+        down, this still succeeds provided that nothing was written since its last confirmation.
         """
         marks = wal_position.only().marks
         is_known = marks is not None and marks == self._safe_marks
@@ -99,10 +99,10 @@ class Disk:
                 self._safe_marks = reached.marks
 
     def expects_confirmation(self, opening: Opening) -> bool:
-        """Return True if a commit is likely to be confirmed, or needs no confirmation.
+        """Return True if a synchronous standby seems available to confirm commits, or none is required.
 
-        False means that a standby must confirm each commit, but none seems to be available. Call `confirm`
-        before committing any writes in that case.
+        If this returns False, call `confirm` before committing any writes. It tests the standby with an empty
+        commit, so that a failure leaves the store unchanged.
         """
         self._confirms_unseen = self._confirms_unseen and bool(opening.unseen)
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))
@@ -129,7 +129,9 @@ class Disk:
             nonlocal ended_at
             if ended_at:
                 if silent > ended_at + CONNECT_SECONDS_MAX:
-                    raise psycopg.OperationalError(f"no response for {silent:.0f} s")
+                    raise psycopg.OperationalError(
+                        f"the database server has not responded for {silent:.0f} s"
+                    )
             elif silent >= (min(patience, CLOSING_DISK_SECONDS_MAX) if self._closing.is_set() else patience):
                 ended_at = silent
                 self._end_wait(connection)
@@ -151,5 +153,5 @@ class Disk:
                 connection.execute(ENGINE["end_wait"].text, [waiting.process])
         except (TesseraError, psycopg.Error) as error:
             raise psycopg.OperationalError(
-                "no standby confirmed the commit, and the wait could not be cancelled"
+                "no standby confirmed the commit, and PostgreSQL could not be told to stop waiting for one"
             ) from error

@@ -75,7 +75,11 @@ class PostgresEngine(RemoteEngine):
         super().__init__(_Backend(self._database, answer), notifies=True)
 
     def add(self, job: Job) -> None:
-        """Queue a job. Two large batches run concurrently, so that the server and this process both work."""
+        """Queue a job, and mark it as large if its request has many entries.
+
+        Up to two large jobs run concurrently, so that this process can prepare one while the database
+        executes the other.
+        """
         if (size := self._database.hints.sizes.get(name_of(job.verb))) is not None:
             job.is_large = size(job.args[-1]) >= LARGE_BATCH_MIN
         super().add(job)

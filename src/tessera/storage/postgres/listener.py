@@ -60,7 +60,9 @@ class Listener:
                     while self._wait(connection):
                         self._check_stalled(connection)
                         if connection.became_read_only:
-                            raise psycopg.OperationalError("the server no longer accepts writes")
+                            raise psycopg.OperationalError(
+                                "the server no longer accepts writes, possibly after a failover"
+                            )
             except Exception as error:
                 if not outage_logged:
                     outage_logged = True

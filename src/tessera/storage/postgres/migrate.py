@@ -46,10 +46,10 @@ _EARLIER = ("queue", "blobs", "feeds", "parks")  # the SQLite migrations that it
 def migrate(
     connection: psycopg.Connection[Any], runtime: Runtime, directory: Path = MIGRATIONS, *, whole: bool = True
 ) -> None:
-    """Create or upgrade the schema, or raise `Unavailable` if the database is not a compatible store.
+    """Create or upgrade the schema. The connection must not be in a transaction.
 
-    The connection must not be in a transaction. If `whole` is True, also reject an incomplete copy left by an
-    unfinished `tessera migrate-store`.
+    Raises `Unavailable` if the database has another program's tables, or was written by a newer Tessera. If
+    `whole` is True, also raises it if `tessera migrate-store` has not finished writing to this database.
     """
     known = migrations(directory)
     with connection.transaction():
@@ -86,7 +86,7 @@ def version_of(connection: psycopg.Connection[Any]) -> int | None:
 
 
 def is_part(connection: psycopg.Connection[Any]) -> bool:
-    """Return True if the store is an incomplete copy from a store move."""
+    """Return True if `tessera migrate-store` has not finished copying a store into this database."""
     return bool(_scalar(connection, "select count(*) from meta where name = 'moving'"))
 
 

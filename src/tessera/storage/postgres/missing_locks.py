@@ -41,12 +41,12 @@ class MissingLocks:
         return bool(self.serials or self.statements or self.not_before)
 
     def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Record that the operation must run again, because it read tasks that were unlocked or too new.
+        """Record that the operation must be rerun, because of the task rows that it read.
 
-        `serials` are the row numbers of the unlocked tasks.
+        `serials` are the row numbers of tasks that it read without holding their locks.
 
-        A task is too new if it changed after the transaction's timestamp. `not_before` is the time of that
-        change, or 0 if no task is too new. The next run gets a timestamp of at least `not_before`.
+        `not_before` is nonzero if a task was modified after the transaction's timestamp, and is the time of
+        that change. The next run gets a timestamp of at least `not_before`.
         """
         self.serials.update(serials)
         self.not_before = max(self.not_before, not_before)

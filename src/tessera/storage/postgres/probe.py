@@ -32,8 +32,9 @@ class Facts(Struct, frozen=True):
 def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
     """Inspect a database for `tessera doctor`.
 
-    `times` and `nouns` are read-only operations. They run only if the database holds a complete store with
-    the current schema. Their results go in the `Facts` fields of the same names.
+    `times` and `nouns` are read-only operations: the first reports expired leases and other delays, and the
+    second checks the store's contents. They run only if the database holds a complete store with the current
+    schema. Their results go in the `Facts` fields of the same names.
     """
     dsn, known = Dsn(url), migrations()[-1][0]
     facts: dict[str, Any] = {"shown": dsn.shown, "schema_known": known}

@@ -41,7 +41,10 @@ class Server(Row, frozen=True):
 
 
 class Opening(Row, frozen=True):
-    """The clock, cache generation and replication status, read at the start of a transaction."""
+    """The clock and replication status, read at the start of a transaction.
+
+    `generation` is a counter that increases whenever all processes must discard their cached rows.
+    """
 
     now: int
     last: int

@@ -124,9 +124,7 @@ class Pipeline:
         return queued
 
     def _results(self, expected: int) -> PQGen[list[list[PGresult]]]:
-        """Send the queued commands and return their results. An extra last result marks the end of the round
-        trip.
-        """
+        """Send the queued commands and return their results, plus a final end-of-round-trip marker."""
         found: list[list[PGresult]] = yield from generators.pipeline_communicate(self._pg, self._commands)
         yield from generators.send(self._pg)  # send what did not fit in the socket
         while len(found) <= expected:

@@ -13,8 +13,11 @@ from tessera.storage.postgres.missing_locks import MissingLocks, Unlocked
 class PostgresTransaction(RemoteTransaction):
     """One operation's view of a PostgreSQL transaction.
 
-    Reads run immediately. Writes are sent with the next round trip and checked before the commit. If the
-    operation reads unlocked rows, it is aborted before it has any effect.
+    Reads run immediately. Writes are sent with the next round trip, and their row counts are checked before
+    the commit.
+
+    If the operation reads a row that it has not locked, it is stopped before it writes anything. The engine
+    then takes the lock and reruns the operation.
     """
 
     __slots__ = ("_writer", "now")
@@ -27,7 +30,11 @@ class PostgresTransaction(RemoteTransaction):
         self.renew(0)
 
     def renew(self, overdue_processed: int) -> None:
-        """Reset for the next operation or retry, with the writer's current timestamp."""
+        """Reset this object's timestamp and write flag, to reuse it for the next operation or retry.
+
+        `overdue_processed` is the number of timed changes, such as lease expiries, already applied for that
+        operation.
+        """
         self.now = self._writer.now
         self.overdue_processed = overdue_processed
         self.wrote = False

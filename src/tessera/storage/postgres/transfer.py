@@ -1,4 +1,4 @@
-"""A PostgreSQL database as the source or target when a store is moved.
+"""A PostgreSQL database as the source or target of `tessera migrate-store`.
 
 The target is marked as incomplete until the copy ends. Tessera refuses to open a database with that mark.
 """
@@ -110,7 +110,10 @@ class _Endpoint(BaseEndpoint):
         self.connection.close()
 
     def _take_database(self) -> None:
-        """Take the lock for moves, and check that no node is connected. Raise `Unavailable` otherwise."""
+        """Take the advisory lock that gives `tessera migrate-store` exclusive use of the database.
+
+        Raises `Unavailable` if the lock is taken, or if another Tessera process is connected.
+        """
         lock = "select pg_try_advisory_lock(%s::int4, %s::int4)"
         if not self._becomes_true(lambda: self._scalar(lock, ADVISORY_CLASS, MOVING)):
             raise Unavailable("another process is moving this store: wait for it", definite=True)
@@ -119,7 +122,10 @@ class _Endpoint(BaseEndpoint):
             raise _in_use()
 
     def _becomes_true(self, condition: Callable[[], bool]) -> bool:
-        """Poll briefly, because the server ends a session some time after its client has disconnected."""
+        """Poll `condition` for about two seconds, and return True as soon as it holds.
+
+        The wait gives the server time to end the sessions of clients that have just disconnected.
+        """
         for _ in range(_POLLS_MAX):
             if condition():
                 return True
@@ -141,7 +147,9 @@ class PostgresSource(_Endpoint):
             with translate_errors():
                 if self._meta_text(MARK) is not None:
                     raise Unavailable(
-                        "the store is incomplete: a move to this database was interrupted", definite=True
+                        "the store is incomplete: a move to this database was interrupted. "
+                        "Repeat the original `tessera migrate-store` command to finish it",
+                        definite=True,
                     )
                 self.connection.execute("begin isolation level repeatable read")
                 for table in tables():
@@ -233,8 +241,9 @@ class PostgresTarget(_Endpoint):
     def finish(self) -> None:
         """Advance the id sequences and mark the copy as complete, in one transaction.
 
-        Each sequence continues after the highest copied id. New ids in `results` must also be greater than
-        the `epoch` value in the `meta` table.
+        Each sequence continues after the highest copied id. The sequence of `results` also continues after
+        the store's epoch. A restore from backup sets the epoch so that ids issued before the restore are not
+        reused.
         """
         with translate_errors():
             with self.connection.transaction():

@@ -150,8 +150,8 @@ class WorkerPool:
     def _next(self, runner: Runner) -> list[Job] | None:
         """Wait for the next batch of jobs. Return None once the pool is closed and empty.
 
-        An empty list means that this thread must connect first. It is returned only if another thread is
-        already connected and can take the jobs.
+        Returns an empty list if this thread has no connection and another thread has one. The caller should
+        then connect, while the other thread takes the jobs.
         """
         with self._changed:
             while not (self._queue and (self._has_room() or self._is_late())):
@@ -172,14 +172,17 @@ class WorkerPool:
             return jobs
 
     def _has_room(self) -> bool:
-        """Return True if the next job need not wait for the jobs that are running."""
+        """Return True if the next job can start now.
+
+        That is the case if no thread is working, or if one is and the next job is large.
+        """
         return self._working == 0 or (self._working == 1 and self._queue[0].is_large)
 
     def _is_late(self) -> bool:
-        """Wait briefly, then return True if this thread should start taking jobs.
+        """Wait briefly, then return True if the pool is falling behind and this thread should take jobs.
 
-        It should if the queue is long, if the queue has stopped moving, or if no other thread is still
-        working. If another thread is already waiting in this method, return False immediately.
+        Returns True if the queue is long, the queue has not moved, or no other thread is working. Returns
+        False immediately if another thread is already waiting in this method.
         """
         if self._has_standby:
             return False
@@ -257,7 +260,7 @@ class Runner:
             self._run_alone(job)
 
     def _run_alone(self, job: Job) -> None:
-        """Run one job in its own transaction, retrying after a lost race or a lost connection."""
+        """Run one job in its own transaction, retrying after a write conflict or a lost connection."""
         overdue_processed = job.overdue_processed if job.outcome is AGAIN else 0
         runtime = self._database.runtime
         if job.until is None:

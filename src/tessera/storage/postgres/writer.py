@@ -93,7 +93,7 @@ class Writer(Batching):
             self._name, self._number, self._generation = session.name, 0, -1
 
     def close(self) -> None:
-        """Delete this connection's commit markers from the `marks` table, then close the connection."""
+        """Close the connection, after deleting the rows that recorded its commits in the `marks` table."""
         pipeline, self.pipeline = self.pipeline, None
         if pipeline is not None:
             try:
@@ -184,7 +184,11 @@ class Writer(Batching):
             self.cache.clear()
 
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-        """Run an operation. If it raises `Overdue`, process the overdue work and run the operation again."""
+        """Run an operation and return its result or error.
+
+        If the operation raises `Overdue`, first apply the timed changes that are due, such as lease expiries,
+        then rerun it. Returns `AGAIN` if there are too many for one transaction.
+        """
         tx = self._transaction
         backlog, job.backlog = job.backlog, None
         tx.passed_over = set() if backlog is None else backlog.passed_over
@@ -204,11 +208,11 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Run `step`, and make sure that every row it reads is locked.
+        """Call `step` repeatedly, taking more locks each time, until it reads only locked rows.
 
-        `step` is an operation or a piece of overdue work. If it reads unlocked rows, lock them and run it
-        again. Three runs are enough for any number of rows. More are needed only if other transactions change
-        which rows the step reads.
+        This normally takes at most three runs: one stops at the first unlocked row, one collects all other
+        missing locks, and one succeeds. Raises `LostRace` if concurrent changes keep altering the set of
+        rows.
         """
         tx = self._transaction
         for run in range(RELOCKS_MAX):

@@ -69,7 +69,7 @@ class PreviousState:
 
 
 class Target:
-    """A restore destination where no file exists yet."""
+    """A restore destination. This base class handles a path at which no file exists yet."""
 
     def __init__(self, path: str) -> None:
         self.path = path

@@ -9,8 +9,9 @@ a restart, which blocks writers for a few milliseconds. The WAL file is truncate
 grow much larger. Truncating takes ten times as long as a restart, and overwriting allocated space is cheaper
 than extending the file.
 
-The library waits for enough pages to hold three large blobs, whose pages are never written twice. It runs a
-checkpoint earlier after many small commits, because they rewrite the same pages.
+Outside the service, a checkpoint runs once the WAL reaches the size of about three large blobs. Blob pages
+are written only once, so an earlier checkpoint would gain little. A checkpoint also runs after many small
+commits, because those keep rewriting the same pages.
 """
 
 from __future__ import annotations
@@ -120,11 +121,11 @@ class Checkpointer:
                 log.warning("the write-ahead log could not be checkpointed: %s", error)
 
     def _is_read_only(self) -> bool:
-        """Return True if the disk no longer accepts writes.
+        """Return True if the disk no longer accepts writes. Otherwise, prepare for that case.
 
-        While the disk is still writable, this also makes sure that queries will work if it becomes read-only.
-        A SQLite reader needs a read mark, which is an entry in the -shm file that points to the end of the
-        WAL. If that mark is missing, this method writes it.
+        A SQLite query must record its WAL position (a read mark) in the -shm file, unless an up-to-date mark
+        exists. While the disk is writable, this method keeps the mark up to date, so that queries still work
+        if the disk becomes read-only.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:

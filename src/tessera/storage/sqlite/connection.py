@@ -36,7 +36,11 @@ class Busy(Unavailable):
 
 
 def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
-    """Open a connection in WAL mode, with explicit syncs and stable query plans."""
+    """Open a connection to a store's SQLite file in write-ahead log (WAL) mode.
+
+    Commits on this connection are not synced to disk, so the caller must sync the WAL. Query plans do not
+    depend on parameter values.
+    """
     check_not_forbidden(path)
     directory = os.path.dirname(path) or "."
     if not os.path.isdir(directory):
@@ -78,7 +82,7 @@ def connect_read_only(path: str) -> AbstractContextManager[apsw.Connection]:
 
 @contextmanager
 def force_closing(connection: apsw.Connection) -> Iterator[apsw.Connection]:
-    """Close a connection when the block ends, ignoring any error from closing it."""
+    """Context manager that closes `connection` on exit, ignoring any error from closing it."""
     try:
         yield connection
     finally:

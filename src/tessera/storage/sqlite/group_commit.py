@@ -1,9 +1,11 @@
-"""Group commit for threads: one leader thread runs the jobs of all waiting threads while they sleep.
+"""Group commit: lets concurrent threads share one transaction and one disk sync.
 
-The leader passes leadership to the next thread before waiting for the disk, so the next batch runs during the
-sync. A sleeping thread is woken once, either to lead or because its job is done. Threads that were woken
-together tend to submit their next jobs together, so a leader waits briefly for them. Otherwise the leader
-would commit alone, and the other threads would need another sync.
+One thread, the leader, runs the jobs of all waiting threads while they sleep. Before it waits for the disk,
+it makes the next thread the leader, so that the next batch runs during the sync. A sleeping thread is woken
+only once: either to lead, or because its job is done.
+
+Threads from one batch tend to submit their next jobs at about the same time. A new leader therefore waits
+briefly for them, instead of committing alone and forcing a second sync.
 
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """

@@ -11,7 +11,8 @@ So each process also holds open file description locks, which last until their o
   ignores;
 - a shared lock on a byte that identifies the `-shm` file, to detect a store opened under two names.
 
-A reader's mark in the WAL can be lost too. `WalPosition` lets a query detect whether that affected it.
+The POSIX lock that protects a running query's snapshot from checkpoints can be lost in the same way.
+`WalPosition` lets the query detect whether its snapshot was overwritten.
 
 Why: docs/decisions/sqlite.md#locks-that-survive-a-closed-file
 """
@@ -67,11 +68,11 @@ class WalPosition(Struct, frozen=True):
     moving: int  # frames that a checkpoint has copied or is copying
 
     def holds(self, later: WalPosition) -> bool:
-        """Return True if a query saw a consistent snapshot, given the WAL positions at its start and its end.
+        """Return True if a query's snapshot stayed intact between WAL positions `self` and `later`.
 
-        `self` is the position at the start, and `later` is the position at the end. The snapshot is lost if a
-        checkpoint copied any frame that was committed after the query started. It is also lost if the WAL
-        restarted while the query still needed frames from the WAL.
+        `self` is the position when the query started, and `later` the position when it ended. The query may
+        have read inconsistent data if a checkpoint copied newer commits into the database file. The same is
+        true if the WAL restarted while the query still needed it.
         """
         if later.restarts == self.restarts:
             return later.moving <= self.frames
@@ -95,10 +96,9 @@ def wal_position(header: bytes) -> WalPosition:
 
 
 class WriteLock:
-    """The write lock that excludes other processes.
+    """A file lock that keeps other processes from writing to a SQLite store.
 
-    All connections in one process can hold this lock together, because SQLite already serializes their
-    writes.
+    Connections within one process share the lock, because SQLite already serializes their writes.
     """
 
     def __init__(self, file: int) -> None:
@@ -127,7 +127,7 @@ class WriteLock:
 
 
 class CheckpointLock:
-    """The checkpoint lock, held by one thread of one process at a time."""
+    """A file lock that lets only one thread of one process checkpoint a store at a time."""
 
     def __init__(self, file: int) -> None:
         self._file = file
@@ -297,7 +297,7 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
     SQLite's read lock normally protects the snapshot. But that lock is lost if other code in this process
     closes the store's files.
 
-    Does nothing if `locks` is None: this process then has no other connection that could close the files.
+    Does nothing if `locks` is None, which means that this process has no engine open on the store.
     """
     if locks is None:
         yield

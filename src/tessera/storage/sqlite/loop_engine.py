@@ -133,8 +133,9 @@ class LoopEngine:
         return position.restarts, position.frames
 
     def close(self) -> None:
-        """Run one last transaction and close the store. Queued operations that do not fit in it are
-        rejected.
+        """Run the queued operations in one last transaction, and close the store.
+
+        Operations beyond the maximum batch size fail with `Unavailable`.
         """
         if self._closed:
             return

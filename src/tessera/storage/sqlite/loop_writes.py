@@ -1,9 +1,11 @@
-"""Writes from an application's event loop, such as a worker's, to a store that threads also use.
+"""Lets an application's event loop write to a SQLite store that threads also use.
 
 Operations that arrive during one iteration of the loop run on the loop, in one transaction. The transaction
-begins and commits within a single callback. A coroutine that blocks, forks or calls the synchronous store
-therefore never meets an open transaction. Everything that can wait runs in a thread: the disk sync, a
-checkpoint, and a transaction for which the write lock is not free.
+begins and commits within a single callback. So no transaction is open while a coroutine blocks, forks or
+calls the synchronous API.
+
+Anything that may block runs in a thread: disk syncs, checkpoints, and transactions that must wait for the
+write lock.
 
 Why: docs/decisions/sqlite.md#workers-share-the-librarys-writer
 """
@@ -30,7 +32,7 @@ CHECK_BACKOFF: Final = 1.01
 
 
 class SharedEngine(Protocol):
-    """The methods of `DirectEngine` that an event loop uses."""
+    """The methods that an event loop needs from the thread-based SQLite engine, `DirectEngine`."""
 
     def run_together(self, jobs: list[Job], *, wait: bool) -> None:
         """Run jobs in one transaction and set their outcomes."""
@@ -46,7 +48,10 @@ class SharedEngine(Protocol):
 
 
 class SqliteLoopWrites:
-    """The `LoopWrites` of a `DirectEngine`. Call its methods only from the loop's thread."""
+    """Submits write operations from an event loop to the thread-based SQLite engine.
+
+    Call its methods only from the loop's thread.
+    """
 
     def __init__(self, engine: SharedEngine, loop: asyncio.AbstractEventLoop, threads: Executor) -> None:
         self._engine = engine
@@ -67,18 +72,18 @@ class SqliteLoopWrites:
         return future
 
     def forget_changes(self) -> None:
-        """Make `changed` ignore the commits so far."""
+        """Record the store's current version, so that `changed()` waits for a new commit."""
         self._version = self._engine.version()
 
     async def changed(self, queues: Collection[str]) -> None:
-        """Wait for a commit by any process, whichever queues it changed."""
+        """Poll until any process commits to the store. `queues` is ignored, so every commit counts."""
         seconds = CHECK_SECONDS_MIN
         while self._engine.version() == self._version:
             await asyncio.sleep(seconds)
             seconds = min(seconds * CHECK_BACKOFF, CHECK_SECONDS_MAX)
 
     def close(self) -> None:
-        """Do nothing: commits are watched only during `changed`."""
+        """Do nothing, because this class has no background watcher to stop."""
 
     def _plan_turn(self) -> None:
         if self._queue and not (self._turn_planned or self._is_thread_writing):

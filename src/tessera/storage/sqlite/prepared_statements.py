@@ -152,9 +152,9 @@ def prepare(
 ) -> PreparedStatements:
     """Return the SQL statements for a connection, keyed by statement name.
 
-    `statements` defaults to the whole catalogue. `remember` enables result caching, which is safe only for a
-    connection that sees every write. Statements are not validated here: tests check each statement against
-    the schema and against its row type.
+    `statements` defaults to all of Tessera's statements. `remember` enables result caching, which is safe
+    only for a connection that sees every write. Statements are not validated here: tests check each statement
+    against the schema and against its row type.
     """
     catalogued = catalogue.stores() if statements is None else statements
     return PreparedStatements(connection, cursor, catalogued, remember=remember)

@@ -105,9 +105,10 @@ class Reader:
     def _begin(self) -> tuple[bytes, int]:
         """Begin a read transaction. Return the -shm file's header and the last stored timestamp.
 
-        The header shows where the snapshot ends in the write-ahead log. If a commit happens between reading
-        the header and taking the snapshot, the header is stale and this method starts over. After too many
-        tries, it returns the stale header anyway. At worst, the query then runs a second time.
+        The header shows where the snapshot ends in the write-ahead log. If a commit lands between reading the
+        header and taking the snapshot, this method starts over. After too many tries, it returns the outdated
+        header. That is safe: at worst, the caller wrongly concludes that its snapshot was overwritten, and
+        reruns the query.
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()
@@ -127,7 +128,7 @@ class Reader:
 
 
 def query_file(path: str, runtime: Runtime, query: Verb, *args: Any) -> Any:
-    """Run a query on a store file that no engine has open, without changing the file."""
+    """Run a read-only operation directly on a store file, without an engine or any change to it."""
     try:
         with connect_read_only(path) as connection:
             connection.execute("begin")
@@ -137,7 +138,10 @@ def query_file(path: str, runtime: Runtime, query: Verb, *args: Any) -> Any:
 
 
 def snapshot_of(connection: apsw.Connection, runtime: Runtime) -> SqliteSnapshot:
-    """Return a view of a store that no engine has open. The caller must have begun a transaction."""
+    """Wrap a plain SQLite connection as a read-only view of the store, for running queries.
+
+    The caller must have begun a transaction on `connection`.
+    """
     prepared = prepare(connection, connection.cursor(), remember=False)
     clock = Clock(runtime)
     clock.outlive(prepared["last_instant"].one({}).value or 0)

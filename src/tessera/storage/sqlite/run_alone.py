@@ -15,7 +15,7 @@ log = logger("tessera.storage")
 
 
 def run_alone(writer: Writer, job: Job) -> None:
-    """Run one job in its own transaction, retrying if it loses a race.
+    """Run one job in its own transaction, retrying after a write conflict.
 
     Any error becomes the job's outcome, so that one failing operation cannot affect others.
     """

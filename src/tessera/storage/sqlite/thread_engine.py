@@ -103,10 +103,11 @@ class DirectEngine:
         return SqliteLoopWrites(self, loop, threads)
 
     def run_together(self, jobs: list[Job], *, wait: bool) -> None:
-        """Run jobs in one transaction and set their outcomes, which may not be on disk yet.
+        """Run `jobs` as a batch and set their outcomes, which may not be on disk yet.
 
-        If `wait` is False, never wait for a lock or a disk sync, and run at most one transaction. The outcome
-        of a job that could not finish stays `AGAIN`.
+        The jobs share one transaction if possible, and are otherwise retried one by one. If `wait` is False,
+        this neither retries nor waits for a lock or a disk sync. Jobs that did not finish keep the outcome
+        `AGAIN`, and must be run again.
         """
         alone = Waiter(None)
         try:
@@ -175,7 +176,7 @@ class DirectEngine:
     def _check_files(self) -> None:
         """Raise `Unavailable` if the store's files were removed or replaced.
 
-        The check takes 5 µs, so it runs at most once per `FILES_CHECK_SECONDS`.
+        The check needs several system calls, so it runs at most once per `FILES_CHECK_SECONDS`.
         """
         now_us = self._elapsed_us()
         if now_us - self._checked_us >= FILES_CHECK_SECONDS * SECOND_US:

@@ -1,4 +1,4 @@
-"""A SQLite file as the source or target of a store move.
+"""A SQLite file as the source or target of `tessera migrate-store`.
 
 The target is written under a temporary name, and renamed once it is complete and on disk.
 """
@@ -25,7 +25,7 @@ ENDING: Final = ".moving"  # the file name suffix until the copy is complete
 
 
 class _Endpoint(BaseEndpoint):
-    """A SQLite file that is locked exclusively while it is open."""
+    """The base class for the SQLite source or target of a store move. It locks the file exclusively."""
 
     def __init__(self, path: str, flags: int, in_use: str) -> None:
         self.connection = apsw.Connection(path, flags=flags)

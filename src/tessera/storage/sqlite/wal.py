@@ -47,9 +47,10 @@ class Wal:
             os.close(directory)
 
     def commit(self) -> int:
-        """Record a commit that may not be on disk yet, and return its number for use with `cover`.
+        """Assign the next number to a commit that may not be on disk yet, and return the number.
 
-        The commit may have been made by any process.
+        Pass the number to `cover()` to wait until the commit is synced. The commit may have been made by any
+        process.
         """
         with self._numbering:
             self.committed += 1
@@ -70,8 +71,8 @@ class Wal:
     def close(self) -> None:
         """Sync all commits, then close the file.
 
-        Syncing first means that any thread still waiting in `cover` finds its commit on disk. No thread then
-        tries to sync a closed or reused file descriptor.
+        Syncing first satisfies every thread that is waiting for a sync, so none of them uses the closed file
+        descriptor.
         """
         self.cover(self.committed)
         with self._lock:

@@ -50,7 +50,11 @@ class SqliteTransaction(PendingTransaction):
         self.renew(0)
 
     def renew(self, overdue_processed: int) -> None:
-        """Reuse this object for the next operation, with a new timestamp. A new object would cost more."""
+        """Reset this object's timestamp and write flag, to reuse it for the next operation.
+
+        `overdue_processed` is the number of timed changes, such as lease expiries, already applied for that
+        operation.
+        """
         self.now = self._writer.clock.instant()
         self.overdue_processed = overdue_processed
         self.wrote = False
@@ -199,13 +203,17 @@ class Writer:
     def attempt(self, jobs: list[Job]) -> None:
         """Run jobs in the open transaction and set their outcomes.
 
-        An outcome is a result, a `TesseraError`, or `AGAIN`. `AGAIN` means that the job found too much
-        overdue work to process in one call, and must run again.
+        An outcome is a result, a `TesseraError`, or `AGAIN`. `AGAIN` means that the job must be rerun,
+        because more lease expiries and other timed changes had to be applied first than one call allows.
         """
         run_grouped(jobs, self._run_operation)
 
     def _run_operation(self, job: Job, verb: Verb, args: tuple[Any, ...]) -> Any:
-        """Run an operation. If it raises `Overdue`, do the overdue work and then run the operation again."""
+        """Run an operation and return its result or error.
+
+        If the operation raises `Overdue`, first apply the timed changes that are due, such as lease expiries,
+        then rerun it. Returns `AGAIN` if there are too many for one call.
+        """
         tx = self._transaction
         tx.passed_over.clear()
         if (backlog := job.backlog) is not None:

@@ -65,7 +65,11 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
 
 
 def _unordered_steps(document: Document, plan: Plan) -> Place | None:
-    """Return the place of the first numbered task, if there are several and none has a dependency."""
+    """Detect numbered tasks that have no dependencies, and so would not run in their numbered order.
+
+    Returns the file and line of the first numbered task. Returns None if fewer than two open tasks are
+    numbered, or if any of them has a dependency.
+    """
     numbered = {document.place(entry.line) for entry in document.entries if entry.marker[:1].isdigit()}
     found = [
         item

@@ -1,4 +1,4 @@
-"""Backlog.md: a file for each task, with its fields in the front matter."""
+"""The format of the Backlog.md task manager: one file per task, with fields in the front matter."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ def read(document: Document) -> Plan:
 
 
 def read_directory(files: list[tuple[str, str]]) -> Plan:
-    """Return the tasks in a directory, given each file's name and text. Other files are reported."""
+    """Return the plan in a Backlog.md directory, given each file's name and text.
+
+    A file that is not a task is skipped, with a note in the plan's `remarks`.
+    """
     tasks, remarks = [], []
     for name, text in sorted(files, key=lambda file: _natural(file[0])):
         lines = split_lines(text)

@@ -16,14 +16,21 @@ _NOTES: Final = ("notes", "references", "links", "see also", "legend", "contents
 
 
 def matches(document: Document) -> bool:
-    """Return True if the file has a list, even one that is commented out, and is not a long document."""
+    """Return True if the file has a list and at most 30 lines of other text.
+
+    A list inside an HTML comment also counts.
+    """
     return (bool(document.entries) or document.has_commented_list) and len(
         _prose(document)
     ) <= _PROSE_LINES_MAX
 
 
 def read(document: Document) -> Plan:
-    """Return the top-level items. Those marked as done, a table of contents and notes are skipped."""
+    """Return a plan with one task for each top-level bullet.
+
+    A bullet is skipped if it is marked as done, is part of a table of contents, or is under a heading such as
+    "Notes".
+    """
     found = items.of_entries(document, {entry for entry in document.entries if entry.parent is None})
     has_tasks = not all(map(_is_note, found.values()))
     for entry, item in found.items():
@@ -47,7 +54,10 @@ def _why_skipped(item: Item) -> str | None:
 
 
 def _skip_ticked_sections(document: Document, found: dict[Entry, Item]) -> None:
-    """Skip the items below a heading such as "Phase 1 ✅". In the file's title, a tick is decoration."""
+    """Skip the items under a heading that is marked as finished, such as "Phase 1 ✅".
+
+    A check mark in the file's title is treated as decoration.
+    """
     reported: set[Section] = set()
     for entry, item in found.items():
         section = entry.section
@@ -66,6 +76,6 @@ def _is_note(item: Item) -> bool:
 
 
 def _prose(document: Document) -> list[int]:
-    """Return the lines outside the lists, except code and lines that introduce a list."""
+    """Return the indexes of the lines outside any list, except code and lines that end in a colon."""
     lines = (line for section in document.sections for line in section.prose if line not in document.code)
     return [line for line in lines if not document.lines[line].rstrip("* ").endswith(":")]

@@ -12,14 +12,18 @@ NAME: Final = "checklist"
 
 
 def matches(document: Document) -> bool:
-    """Return True if the file has checkboxes, and is not plain text with some lines ticked."""
+    """Return True if the file has at least one open or checked checkbox.
+
+    Returns False for a file with one task per line and no bullets, in which some lines start with `[x]`. That
+    is the `lines` format.
+    """
     if all(entry.mark and not entry.marker for entry in document.boxes) and _has_plain_lines(document):
         return False
     return any(marks.of_box(entry.mark or "") in (None, DONE) for entry in document.boxes)
 
 
 def read(document: Document) -> Plan:
-    """Return the checkboxes. One that has others below it runs after them."""
+    """Return a plan with one task for each checkbox. A task waits for the tasks nested under it."""
     found = items.of_boxes(document)
     items.report_ignored(document, found)
     tables.report_ignored(document)

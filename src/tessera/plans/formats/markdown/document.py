@@ -10,7 +10,7 @@ from tessera.plans.model import Place, Remark
 
 
 def split_lines(text: str) -> list[str]:
-    """Split a text at the line ends that Markdown knows, which are fewer than `str.splitlines` knows."""
+    """Split text at CR, LF and CRLF. Unlike `str.splitlines`, this matches Markdown's line endings."""
     return re.split(r"\r\n?|\n", text.removeprefix("\ufeff"))
 
 
@@ -26,7 +26,7 @@ class Section:
 
     @property
     def title(self) -> str:
-        """The text of its heading."""
+        """The text of the section's heading."""
         return self.path[-1] if self.path else ""
 
 
@@ -59,7 +59,7 @@ class Table:
 
 @dataclass
 class Document:
-    """A parsed file."""
+    """A parsed Markdown or plain text file, with its sections, list items and tables."""
 
     file: str
     lines: list[str]
@@ -74,12 +74,12 @@ class Document:
 
     @cached_property
     def boxes(self) -> list[Entry]:
-        """The entries that have a checkbox."""
+        """The list items that have a checkbox."""
         return [entry for entry in self.entries if entry.mark is not None]
 
     @property
     def is_markdown(self) -> bool:
-        """True if the file's name says that it is Markdown."""
+        """True if the file name has a Markdown extension."""
         return self.file.lower().endswith((".md", ".markdown", ".mdx"))
 
     @property
@@ -88,15 +88,18 @@ class Document:
         return any(self.lines[line].lstrip().startswith(("- ", "* ")) for line in self.comments)
 
     def place(self, line: int) -> Place:
-        """Return the position of a line."""
+        """Return the file name and 1-based line number for the 0-based index `line`."""
         return Place(self.file, line + 1)
 
     def remark(self, line: int, text: str, *, is_warning: bool = False) -> None:
-        """Record something that was left out or guessed."""
+        """Record a note for the user about something on `line` that was ignored or guessed."""
         self.remarks.append(Remark(self.place(line), text, is_warning))
 
     def text(self, lines: list[int], indent: int = 0) -> str:
-        """Join lines in order, with up to `indent` columns removed and gaps shortened to one empty line."""
+        """Return the text of the lines with the given indexes, in file order.
+
+        Up to `indent` columns of indentation are removed. Consecutive blank lines are collapsed into one.
+        """
         kept: list[str] = []
         previous = -1
         for index in sorted(lines):

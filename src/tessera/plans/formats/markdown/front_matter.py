@@ -28,13 +28,19 @@ def names(lines: list[str]) -> set[str]:
 
 
 def is_sequential(lines: list[str]) -> bool | None:
-    """Return the order declared by `sequential: true` or `order: sequential`, or None if there is none."""
+    """Return True if the front matter says that tasks run in order, or False if in parallel.
+
+    Reads `sequential: true|false` and `order: sequential|parallel`. Returns None if neither is present.
+    """
     order = next(filter(None, map(_ORDER.match, lines)), None)
     return order and (order[1] or order[2]).lower() in ("true", "yes", "sequential")
 
 
 def fields(lines: list[str], file: str) -> dict[str, Any]:
-    """Return the fields, with every scalar as a string. Raise `InvalidRequest` if they are not valid YAML."""
+    """Parse the front matter into a dict, with every scalar as a string.
+
+    Raises `InvalidRequest` if it is too long or is not valid YAML.
+    """
     import yaml  # slow to import, and few plans need it
 
     text = _HANDLE.sub(r"\1'\2'", "\n".join(lines[1:-1]))

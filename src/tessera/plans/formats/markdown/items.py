@@ -1,4 +1,4 @@
-"""Turn list entries into plan items. Shared by the formats that are lists."""
+"""Convert Markdown list entries to plan items, for all list-based formats."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _of_heading: Final = lru_cache(maxsize=64)(marks.of_heading)
 
 
 def of_boxes(document: Document, of_box: Callable[[str], str | None] = marks.of_box) -> dict[Entry, Item]:
-    """Return an item for each checkbox, and a group for each plain bullet that has checkboxes below it."""
+    """Return a plan item for each checkbox, and a group for each bullet with nested checkboxes."""
     chosen: set[Entry] = set()
     for box in document.boxes:
         entry: Entry | None = box
@@ -40,7 +40,10 @@ def of_boxes(document: Document, of_box: Callable[[str], str | None] = marks.of_
 
 
 def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Item]:
-    """Return an item for each chosen entry. Other entries become the text of the item that encloses them."""
+    """Convert each Markdown list entry in `chosen` to a plan item.
+
+    A nested entry that is not in `chosen` becomes part of the body of the enclosing item.
+    """
     owners: dict[Entry | None, Entry] = {}
     lines: dict[Entry, list[int]] = {}
     for entry in document.entries:
@@ -65,12 +68,12 @@ def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Ite
 
 
 def under_heading(item: Item) -> str | None:
-    """Return why an item is skipped, if one of its headings says so."""
+    """Return the reason to skip an item under a heading such as "Done" or "Deferred", or None."""
     return next(filter(None, map(_of_heading, item.headings)), None)
 
 
 def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
-    """Give items their ids, settings and stated dependencies, and return them."""
+    """Parse each item's id, settings and dependencies from its text, and return the items."""
     found = list(items.values())
     keys = [references.key_of(item.title) or entry.marker[:-1] or None for entry, item in items.items()]
     counts = Counter(keys)

@@ -1,4 +1,4 @@
-"""Kiro's `tasks.md`: checkboxes numbered `1.` and `1.1`, each of which builds on the one before."""
+"""The Kiro IDE's `tasks.md` format: checkboxes numbered `1.` and `1.1`, which run in order."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ _UNFINISHED: Final = ("-", "~")  # in progress, and queued
 
 
 def matches(document: Document) -> bool:
-    """Return True for numbered checkboxes in a file with Kiro's title, path or links to requirements."""
+    """Return True if the file looks like a task list written by the Kiro IDE.
+
+    Most checkboxes must be numbered. The file must also be under `.kiro/`, be titled "Implementation Plan",
+    or have `_Requirements:` bullets.
+    """
     numbered = sum(bool(_NUMBER.match(entry.text)) for entry in document.boxes)
     return 2 * numbered > len(document.boxes) and (
         ".kiro/" in document.file
@@ -26,7 +30,11 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return the tasks in order. A parent that has only a title is a group, and `[ ]*` is skipped."""
+    """Return a plan whose tasks run in order.
+
+    A parent with only a title becomes a group. Optional tasks, which have an asterisk after the checkbox, are
+    skipped.
+    """
     found = items.of_boxes(document, lambda mark: None if mark in _UNFINISHED else marks.of_box(mark))
     items.report_ignored(document, found, has_notes=True)
     numbered: dict[str, Item] = {}

@@ -17,7 +17,10 @@ _PROSE: Final = re.compile(r"^(?:\*\*|[>!<|\[])|[a-z]{2}[.!?] [A-Z]|[:,]$")
 
 
 def matches(document: Document) -> bool:
-    """Return True if the file is mostly separate lines, and neither a list nor a document."""
+    """Return True if the file looks like plain text with one task per line.
+
+    Returns False if the file is mainly a bulleted list, or prose under Markdown headings.
+    """
     texts = [document.lines[line].strip() for section in document.sections for line in section.prose]
     has_headings = document.is_markdown and len(document.sections) > 1
     if document.has_commented_list or (document.is_markdown and (document.code or document.tables)):
@@ -69,7 +72,11 @@ def read(document: Document) -> Plan:
 
 
 def _is_heading(document: Document, section: Section) -> bool:
-    """Return False for a task above a short rule, which Markdown takes for an underline."""
+    """Return True if a section's title is really a heading, and not a task followed by a separator.
+
+    Markdown reads any line above `---` as a heading. Here, the dashes must be about as long as the title. An
+    underlined heading is also noted in the document's remarks.
+    """
     if document.lines[section.line].lstrip(" >").startswith("#"):
         return True
     underline = document.lines[section.line + 1].strip()

@@ -53,7 +53,7 @@ def is_struck(text: str) -> bool:
 
 
 def of_text(text: str) -> str | None:
-    """Return `DONE` or `DROPPED` if a title without a checkbox is marked so."""
+    """Return `DONE` for a title with a tag such as "✅", `DROPPED` if struck through, or else None."""
     return DONE if _DONE_TAG.search(text) else DROPPED if is_struck(text) else None
 
 
@@ -76,7 +76,7 @@ def of_status(status: str) -> str | None:
 
 
 def is_known(status: str) -> bool:
-    """Return True if a status is understood."""
+    """Return True if `status` is a recognized task status, such as "Done" or "In progress"."""
     return _state(status) is not None
 
 

@@ -1,4 +1,8 @@
-"""OpenSpec's `tasks.md`: checkboxes `1.1` below headings `## 1. Group`, without marks for dependencies."""
+"""The `tasks.md` format of OpenSpec, a tool for spec-driven development.
+
+Checkboxes numbered `1.1`, `1.2` are grouped under headings such as `## 1. Setup`. The format has no syntax
+for dependencies.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ _TASK: Final = re.compile(r"(\d+\.)\d")
 
 
 def matches(document: Document) -> bool:
-    """Return True if most checkboxes are numbered after their heading."""
+    """Return True if most checkboxes start with their heading's number, such as `2.1` under `## 2.`."""
     numbers = ((_TASK.match(entry.text), entry.section.title) for entry in document.boxes)
     return 2 * sum(bool(number and title.startswith(number[1])) for number, title in numbers) > len(
         document.boxes
@@ -23,5 +27,5 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return the checkboxes, which start in the file's order and do not wait for each other."""
+    """Return a plan with one task for each checkbox. The numbering does not create dependencies."""
     return replace(checklist.read(document), format=NAME)

@@ -1,7 +1,7 @@
 """Find the headings, list items and tables of a Markdown file.
 
-Markdown decides what is code, a comment or a list. In addition, a checkbox starts an item where Markdown sees
-only text: without a bullet, without a space after it, or indented too far.
+Parsing follows Markdown's rules, but is more lenient about checkboxes. A checkbox starts a list item even if
+the bullet is missing, the space after the bullet is missing, or the line is indented too far.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def _parse(lines: list[str], source: list[str], file: str) -> Document:
 
 
 class _Builder:
-    """Assigns each line to a list item or a section."""
+    """Builds a `Document` from Markdown tokens, assigning each line to a list item or a section."""
 
     def __init__(self, document: Document) -> None:
         self.document = document
@@ -90,7 +90,11 @@ class _Builder:
                 self.last = self.label = None
 
     def _is_title(self, span: range) -> bool:
-        """Return False for several lines or a checkbox above `---`, which is then meant as a rule."""
+        """Return True if the lines in `span`, which Markdown parsed as a heading, are meant as one.
+
+        If a checkbox or a multi-line paragraph is followed by `---`, the dashes are taken to be a separator
+        and not an underline.
+        """
         return len(span) <= 2 and not _LOOSE_BOX.match(self.document.lines[span.start])
 
     def _heading(self, line: int, level: int, title: str) -> None:
@@ -115,7 +119,7 @@ class _Builder:
         self.open.append(self._entry(line, marker, parent))
 
     def _enclosing(self, indent: int) -> Entry | None:
-        """Return the latest item that is indented at least two columns less."""
+        """Return the most recent list item that is indented at least two columns less than `indent`."""
         entry = self.last
         while entry and entry.indent + 2 > indent:
             entry = entry.parent
@@ -185,5 +189,8 @@ class _Builder:
 
 
 def _is_separate(line: str) -> bool:
-    """Return True if an unindented line directly below an item is a label or a tag, and not wrapped text."""
+    """Return True if an unindented line starts new content, and does not continue the item above.
+
+    New content is an HTML tag, or a label such as "Backend:".
+    """
     return line.startswith("<") or bool(_LABEL.fullmatch(line.rstrip()))

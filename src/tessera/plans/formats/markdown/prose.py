@@ -10,7 +10,11 @@ from tessera.plans.model import Item
 
 
 def following(document: Document, items: dict[Entry, Item]) -> dict[Entry | Section, list[int]]:
-    """Return the lines outside any item, by the top-level item that they follow, or else by their section."""
+    """Group the indexes of the lines that belong to no item.
+
+    A line's key is the closest top-level entry above it in its section. If there is no such entry, the key is
+    the section.
+    """
     loose = {section: list(section.prose) for section in document.sections}
     top: dict[Section, list[Entry]] = defaultdict(list)
     ignored: set[Entry | None] = {None}
@@ -34,7 +38,10 @@ def attach(document: Document, item: Item, lines: list[int]) -> None:
 
 
 def attach_to_lone_items(document: Document, items: dict[Entry, Item]) -> None:
-    """Attach text to a checkbox that stands alone. Text after a run of checkboxes belongs to none of them."""
+    """Append the unindented text that follows a checkbox to that item's body.
+
+    Text that follows several consecutive checkboxes is not attached to any of them.
+    """
     below = following(document, items)
     top = [entry for entry in items if entry.parent is None]
     for index, entry in enumerate(top):

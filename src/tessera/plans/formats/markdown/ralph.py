@@ -1,4 +1,4 @@
-"""Ralph's `fix_plan.md`: a checklist with headings such as "High Priority"."""
+"""The `fix_plan.md` format of the Ralph agent loop: checkboxes under priority headings."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _PHASE: Final = re.compile(r"\W*+(?:phase|stage|milestone|sprint) \d", re.I)
 
 
 def matches(document: Document) -> bool:
-    """Return True for a checklist that is called a fix plan, or has a heading for high priority."""
+    """Return True for a checklist with "fix plan" in its file name or in a heading.
+
+    A checklist with a "High Priority" heading also matches.
+    """
     names = [marks.words(name) for name in (document.file, *(section.title for section in document.sections))]
     return checklist.matches(document) and any(
         "fix plan" in name or name == "high priority" for name in names
@@ -23,7 +26,7 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return the checkboxes, each with the priority that its headings state."""
+    """Return a plan with one task for each checkbox, taking priorities from the headings."""
     plan = replace(checklist.read(document), format=NAME)
     priorities = {
         title: marks.priority(title)
@@ -44,9 +47,11 @@ def read(document: Document) -> Plan:
 
 
 def _order_phases(phases: dict[tuple[str, ...], list[Item]]) -> list[Item]:
-    """Make each phase wait for the one before it, and return the empty groups that mark their ends.
+    """Make the items of each phase wait for the previous phase to finish.
 
-    The phases do not become parents, because that would change the identity of their items.
+    Returns one empty group per phase, which waits for the phase's items and marks its end. Items are not
+    nested under these groups, because a new parent would change how they are matched to tasks that were
+    already added.
     """
     ends: list[Item] = []
     for headings, members in phases.items():

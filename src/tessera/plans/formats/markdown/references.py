@@ -43,11 +43,14 @@ class Index:
         self._positions = {item.key: at for at, item in enumerate(self._keyed) if counts[item.key] == 1}
 
     def is_missing(self, name: str) -> bool:
-        """Return True if a name has the form of this file's ids, but no item has it."""
+        """Return True if `name` looks like an id in this file, such as "T099", but matches no item."""
         return name not in self._keys and _DIGITS.sub("0", name) in self._shapes
 
     def listed(self, text: str, start: int = 0) -> Iterator[Item | str]:
-        """Yield the items in a list of ids and ranges at `start`, or the text of those that are not found."""
+        """Parse a list of ids such as "T001, T003-T005" at `text[start:]`, and yield the matching items.
+
+        An id or range that cannot be resolved is yielded as a string.
+        """
         while (gap := _SEPARATOR.match(text, start)) and (found := _RANGE.match(text, gap.end())):
             start = found.end()
             first, last = found[1].removeprefix("#"), (found[2] or found[1]).removeprefix("#")
@@ -68,7 +71,11 @@ def _is_between(item: Item, first: str, last: str) -> bool:
 
 
 def link(document: Document, items: Sequence[Item]) -> None:
-    """Add the dependencies that items state in words, and warn of those that name no item."""
+    """Add the dependencies written in each item's text, such as "depends on T002".
+
+    An unknown id produces a warning. If it is in the title and looks like this file's other ids, it is kept
+    as a dependency, so that the plan is rejected later.
+    """
     index = Index(items)
     for item in items:
         if item.skipped:

@@ -1,7 +1,7 @@
-"""spec-kit's `tasks.md`: `- [ ] T012 [P] [US1] text` below `## Phase` headings.
+"""The `tasks.md` format of GitHub's spec-kit: `- [ ] T012 [P] [US1] text` under phase headings.
 
 Phases run in order, except that consecutive user stories run concurrently. Within a phase, a task waits for
-those above it, except that consecutive `[P]` tasks run concurrently.
+the tasks above it, except that consecutive tasks tagged `[P]` (parallel) run concurrently.
 """
 
 from __future__ import annotations
@@ -33,7 +33,11 @@ _RELATION: Final = re.compile(r"\b(?:(depends? on|requires?|after)|blocks?|befor
 
 
 def matches(document: Document) -> bool:
-    """Return True if most top-level checkboxes have an id such as T001, in a file with phases or `[P]`."""
+    """Return True if the file looks like a spec-kit task list.
+
+    More than a third of the top-level checkboxes must have an id such as T001. The file must also have
+    "Phase" headings, or tags such as `[P]` (parallel) or `[US1]` (user story).
+    """
     top = [entry for entry in document.boxes if entry.parent is None or entry.parent.mark is None]
     tasks = [entry for entry in top if _TASK.match(entry.text)]
     has_order = any("[P]" in entry.text or "[US" in entry.text for entry in tasks) or any(
@@ -64,7 +68,10 @@ def read(document: Document) -> Plan:
 
 
 def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Item]]:
-    """Put the top-level tasks into a group for each phase, and return the unfinished tasks of each."""
+    """Create a group item for each phase, and make it the parent of the phase's top-level tasks.
+
+    Returns a mapping from each group to its unfinished tasks.
+    """
     below = prose.following(document, found)
     sections: dict[Section, list[Item]] = defaultdict(list)
     for entry, item in found.items():
@@ -91,7 +98,10 @@ def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Ite
 
 
 def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
-    """Make each phase wait for those before it, and return the phases that are user stories, by number."""
+    """Make each phase wait for the earlier phases. Consecutive user stories stay independent.
+
+    Returns a mapping from each user story's number to its phase.
+    """
     stories: dict[str, Item] = {}
     shared: list[Item] = []  # the latest phase that is not a story
     since: list[Item] = []
@@ -133,7 +143,7 @@ def _read_dependency_notes(document: Document, found: dict[Entry, Item], stories
 
 
 def _story_order(text: str, stories: dict[str, Item]) -> list[tuple[Item, Item]]:
-    """Return the (later, earlier) pairs of stories in a note."""
+    """Parse text such as "US2 depends on US1" into (dependent, prerequisite) pairs of user stories."""
     pairs: list[tuple[str, str]] = []
     if (subject := _STORY.search(text)) and "→" not in text[: subject.start()]:
         for clause in _WAITS.finditer(text, subject.end()):
@@ -150,7 +160,7 @@ def _story_order(text: str, stories: dict[str, Item]) -> list[tuple[Item, Item]]
 
 
 def _task_order(text: str, index: references.Index) -> list[tuple[Item, Item]]:
-    """Return the (later, earlier) pairs of tasks in a note that starts with task ids."""
+    """Parse text such as "T004 blocks T005" into (dependent, prerequisite) pairs of tasks."""
     relation = _RELATION.search(text)
     if relation is None or _HEDGE.search(text[: relation.start()]):
         return []
@@ -162,9 +172,10 @@ def _task_order(text: str, index: references.Index) -> list[tuple[Item, Item]]:
 
 
 def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
-    """Make each task of a phase wait for the previous task, or for the previous run of `[P]` tasks.
+    """Make each task of a phase wait for the previous task or batch of parallel (`[P]`) tasks.
 
-    Return the empty groups that stand for long runs, and keep the number of dependencies linear.
+    If a parallel batch follows a very large batch, its tasks wait for one empty group that depends on the
+    large batch. This keeps the number of dependencies linear. Returns the groups that were added.
     """
     barriers: list[Item] = []
     before: list[Item] = []

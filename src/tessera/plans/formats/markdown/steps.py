@@ -20,7 +20,10 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return the steps, which run in order. Text before a section's first step is their context."""
+    """Return a plan whose steps run in order.
+
+    Text before a section's first step becomes shared context for all steps in that section.
+    """
     found = items.of_boxes(document)
     below = prose.following(document, found)
     groups: dict[Section, Item] = {}

@@ -32,9 +32,10 @@ def tokens(lines: list[str], file: str) -> list[Token]:
 
 
 def with_nested_fences(lines: list[str]) -> list[str]:
-    """Lengthen the fences of each block in which another block with a language starts and ends.
+    """Return `lines` with longer fences around each code block that contains another code block.
 
-    Markdown ends the outer block at the inner one's end, and then takes the text after it for code.
+    With fences of equal length, Markdown closes the outer block at the inner block's closing fence, and
+    misreads what follows. An inner block is recognized by the language name on its opening fence.
     """
     result, depth, start, is_nested = list(lines), 0, 0, False
     for index, line in enumerate(lines):
@@ -66,7 +67,11 @@ def _starts_with(state: StateBlock, line: int, prefix: str) -> bool:
 
 
 def _comment(state: StateBlock, start: int, end: int, silent: bool) -> bool:
-    """Parse comments but no other HTML, so that a list directly below `<summary>` is found."""
+    """Parse an HTML comment as a block, but leave all other HTML as text.
+
+    The standard rule treats everything up to the next blank line as HTML, which would hide a list directly
+    below a `<summary>` tag.
+    """
     return _starts_with(state, start, "<!--") and rules_block.html_block(state, start, end, silent)
 
 

@@ -34,12 +34,18 @@ _ID: Final = re.compile(r"[*`]*+[A-Za-z#-]{0,8}\d[\w.-]{0,12}[*`]*+")
 
 
 def matches(document: Document) -> bool:
-    """Return True if a table has tasks with a status, or has tasks and the file has no list."""
+    """Return True if the file's tasks are in a Markdown table.
+
+    The table must have a status column or checkboxes, unless the file has no list.
+    """
     return any(_has_status(roles) or not document.entries for roles in map(_roles, document.tables) if roles)
 
 
 def read(document: Document) -> Plan:
-    """Return an item for each row. The other cells of the row are its text."""
+    """Return a plan with one item for each table row.
+
+    All cells except the title and the status become the item's body.
+    """
     tables = [(table, _roles(table)) for table in document.tables]
     has_status = any(_has_status(roles) for _, roles in tables)
     legend = {symbol: meaning for table in document.tables for symbol, meaning in _legend(table).items()}
@@ -85,7 +91,7 @@ def read(document: Document) -> Plan:
 
 
 def report_ignored(document: Document) -> None:
-    """Warn of each table of tasks in a file that is read as a checklist."""
+    """Tell the user that each task table is ignored, because the file is read as a checklist."""
     for table in document.tables:
         if (roles := _roles(table)) and _has_status(roles):
             text = f"This table is ignored, because the file has checkboxes. To read it, use --format {NAME}."
@@ -97,7 +103,10 @@ def report_ignored(document: Document) -> None:
 
 
 def _roles(table: Table) -> dict[str, int]:
-    """Return the column for each role, or nothing if this is not a table of tasks."""
+    """Map each field, such as "title" or "status", to the index of the column that holds it.
+
+    Returns an empty dict if the table does not list tasks.
+    """
     if _is_reference(table):
         return {}
     names = [marks.words(name) or name for name in table.columns]
@@ -135,7 +144,7 @@ def _has_text(table: Table, column: int) -> bool:
 
 
 def _legend(table: Table) -> dict[str, str]:
-    """Return the meaning of each status, or nothing if this table is not a legend."""
+    """Map each status symbol in a legend table to its meaning. Return {} for any other table."""
     if len(table.columns) != 2 or marks.words(table.columns[0]) in _COLUMNS["title"]:
         return {}
     meanings = {cells[0]: cells[1] for _, cells in table.rows}
@@ -146,7 +155,10 @@ def _legend(table: Table) -> dict[str, str]:
 
 
 def _is_reference(table: Table) -> bool:
-    """Return True for a legend or a version history, unless a column is named for tasks."""
+    """Return True if the table is a legend or a version history, and not a list of tasks.
+
+    A table with a column such as "Task" or "Action item" never counts as either.
+    """
     names = {marks.words(name) for name in table.columns}
     heading = marks.words(table.section.title)
     is_history = _HISTORY.match(heading) and not names.isdisjoint(("version", "revision", "release", "date"))
@@ -182,7 +194,7 @@ def _item(document: Document, table: Table, line: int, values: dict[str, str]) -
 
 
 def _link(document: Document, found: dict[Item, str]) -> None:
-    """Resolve the dependency column, whose values are ids, ranges or titles."""
+    """Add each row's dependencies, which its "Depends on" cell gives as ids, ranges or titles."""
     index = references.Index(list(found))
     named = {marks.words(name): item for item in found for name in (item.title, item.key) if name}
     for item, cell in found.items():

@@ -20,7 +20,10 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return an item for each such section, with all of its text. They run in order."""
+    """Return a plan with one item for each "Task N" section. The items run in order.
+
+    The section's whole text, including subsections, is the item's body.
+    """
     spans: dict[Section, range] = {}
     current: Section | None = None
     ends = [*(section.line for section in document.sections[1:]), len(document.lines)]

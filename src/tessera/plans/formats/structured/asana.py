@@ -27,7 +27,10 @@ def matches(columns: set[str]) -> bool:
 
 
 def read(rows: Iterable[Row]) -> Plan:
-    """Read the tasks. A subtask names its parent, which is the nearest earlier task with that name."""
+    """Build a plan from the rows of an Asana export.
+
+    Subtasks refer to their parent by title. If several tasks have that title, the closest one above is used.
+    """
     builder = Builder(NAME, is_excerpt=True)
     tasks = list(rows)
     names = {row.text(TITLE) for row in tasks}

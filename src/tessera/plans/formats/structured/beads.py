@@ -1,4 +1,4 @@
-"""Read the `issues.jsonl` of beads, which has one issue on each line."""
+"""Read the `issues.jsonl` file of the beads issue tracker, which has one issue per line."""
 
 from __future__ import annotations
 
@@ -27,12 +27,15 @@ _NOT_WORK: Final = frozenset({"message", "event", "agent", "role", "rig", "gate"
 
 
 def matches(document: dict[str, Any]) -> bool:
-    """Return True if a JSON object is an issue of beads."""
+    """Return True if a JSON object is an issue from the beads issue tracker."""
     return document.keys() >= {"id", "title", "status", "issue_type"}
 
 
 def read(documents: list[Any], file: str) -> Plan:
-    """Read the issues. If an id occurs twice, as it can after a merge, the last update counts."""
+    """Build a plan from beads issues.
+
+    If an id occurs twice, as it can after a Git merge, the most recently updated issue is used.
+    """
     builder = Builder(NAME, is_excerpt=True)
     issues: dict[object, Record] = {}
     for issue in objects(documents, Place(file, 1)):

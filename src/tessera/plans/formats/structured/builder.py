@@ -16,7 +16,7 @@ DEPTH_MAX: Final = 50
 
 @dataclass
 class Entry:
-    """An item, and its references as the file writes them."""
+    """A plan item whose parent and dependencies are still unresolved ids or names."""
 
     item: Item
     parent: str = ""
@@ -27,7 +27,10 @@ class Entry:
 
 
 class Builder:
-    """Collects entries and remarks, and links the entries when all are known."""
+    """Builds a `Plan` from the issues in an export, and collects warnings about them.
+
+    References between issues are resolved in `finish`, so issues can be added in any order.
+    """
 
     def __init__(self, format: str, *, is_excerpt: bool = False) -> None:
         self.plan = Plan(format, is_excerpt=is_excerpt)
@@ -35,7 +38,10 @@ class Builder:
         self._warnings: set[str] = set()
 
     def add(self, entry: Entry) -> None:
-        """Add an entry. One without a title is skipped, with a warning if it is open."""
+        """Add an item to the plan.
+
+        An item without a title is skipped. This produces a warning, unless the item was already skipped.
+        """
         item = entry.item
         item.title = " ".join(item.title.split())
         if not item.title:
@@ -46,13 +52,16 @@ class Builder:
         self._entries.append(entry)
 
     def warn(self, place: Place, text: str) -> None:
-        """Add a warning, unless the same one was already given for another place."""
+        """Add a warning to the plan, unless it already has one with the same text."""
         if text not in self._warnings:
             self._warnings.add(text)
             self.plan.remarks.append(Remark(place, text, is_warning=True))
 
     def skipped(self, place: Place, state: str, what: str = "status") -> str | None:
-        """Return why an item in this state is skipped, or None if it is open. Warn of an unknown state."""
+        """Return the reason to skip an item whose status is `state`, or None if the item should run.
+
+        An unknown status produces a warning, and its meaning is guessed.
+        """
         meaning = vocabulary.state_of(state) if state else vocabulary.OPEN
         if meaning is None:
             meaning = vocabulary.likely_state_of(state) or vocabulary.OPEN
@@ -60,14 +69,17 @@ class Builder:
         return None if meaning == vocabulary.OPEN else meaning
 
     def priority(self, place: Place, word: str) -> int:
-        """Return the task priority for a word. Warn of an unknown one."""
+        """Return the task priority for a word such as "High". An unknown word gives 0 and a warning."""
         value = vocabulary.priority_of(word) if word else 0
         if value is None:
             self.warn(place, f"unknown priority {shortened(word, 40)!r}: it is treated as medium")
         return value or 0
 
     def finish(self) -> Plan:
-        """Link the entries and return the plan. A blocker that is not in the file stays a string."""
+        """Resolve each item's parent and dependencies, and return the plan.
+
+        A dependency on an id that is not in the file stays in `Item.after` as a string.
+        """
         named: dict[str, Item] = {}
         for entry in self._entries:
             for name in filter(None, entry.names or [entry.item.key or ""]):
@@ -96,14 +108,18 @@ class Builder:
                 self.plan.remarks.append(Remark(item.place, f"the parent {entry.parent} is not in the file"))
 
     def _drop_links_to_parents(self, item: Item) -> None:
-        """Drop repeated links, and links to an item's own parents, which would be cycles."""
+        """Remove an item's duplicate dependencies, and any on its ancestors, which would form a cycle."""
         ancestors = _ancestors(item)
         if not item.skipped and any(other in ancestors for other in item.after):
             self.warn(item.place, f"{item.label} is blocked by its own parent: that link is ignored")
         item.after = [other for other in dict.fromkeys(item.after) if other not in ancestors]
 
     def _adjust_state(self, item: Item) -> None:
-        """Apply what the parent and the blockers say about whether an item runs."""
+        """Update `item.skipped` based on the item's parent and dependencies.
+
+        An item marked as blocked is not skipped if it has an unfinished dependency to wait for. An item whose
+        parent was dropped is dropped too.
+        """
         if item.skipped == vocabulary.BLOCKED and any(
             isinstance(other, Item) and other.skipped not in (DONE, DROPPED) for other in item.after
         ):
@@ -135,5 +151,5 @@ def _ancestors(item: Item) -> list[Item]:
 
 
 def _parents_first(items: list[Item]) -> list[Item]:
-    """Keep the order, but move each parent before its first part."""
+    """Return the items in their original order, but with each parent before its first child."""
     return list(dict.fromkeys(each for item in items for each in [*reversed(_ancestors(item)), item]))

@@ -1,4 +1,4 @@
-"""Read the output of `gh issue list --json`, which has only the fields that were asked for."""
+"""Read the output of `gh issue list --json`. Any field that was not requested is missing."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ def is_closed(issue: dict[str, Any]) -> bool:
 
 
 def read(documents: list[Any], file: str) -> Plan:
-    """Read the issues. Labels such as `priority: high` and phrases such as "blocked by #7" are applied."""
+    """Build a plan from GitHub issues.
+
+    Labels such as `priority: high` set the priority, and phrases such as "blocked by #7" add dependencies.
+    """
     builder = Builder(NAME, is_excerpt=True)
     for issue in objects(documents, Place(file, 1)):
         labels = [
@@ -79,7 +82,7 @@ def _priority(labels: list[str]) -> int:
 
 
 def _nodes(issue: Record, name: str) -> list[Any]:
-    """Return the elements of a field, which GraphQL wraps in an object."""
+    """Return the list in an issue's field, unwrapping GraphQL's `{"nodes": [...]}` if present."""
     value = issue.get(name)
     return (
         value.values_of("nodes") if isinstance(value, Record) and "nodes" in value else issue.values_of(name)

@@ -1,4 +1,8 @@
-"""Read Jira's CSV export. Each site names its own states, so the category and the resolution count too."""
+"""Read Jira's CSV export.
+
+Status names differ between Jira sites, so the "Status Category" and "Resolution" columns also help decide
+whether an issue is finished.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,7 @@ def matches(columns: set[str]) -> bool:
 
 
 def read(rows: Iterable[Row]) -> Plan:
-    """Read the issues with their parents and blockers."""
+    """Build a plan from the rows of a Jira export, including parents and blocking links."""
     builder = Builder(NAME, is_excerpt=True)
     for row in rows:
         key, number = row.text("issue_key", "work_item_key", "key"), row.text("issue_id", "work_item_id")

@@ -25,7 +25,7 @@ def matches(columns: set[str]) -> bool:
 
 
 def read(rows: Iterable[Row]) -> Plan:
-    """Read the issues with their parents and blockers."""
+    """Build a plan from the rows of a Linear export, including parents and blocking links."""
     builder = Builder(NAME, is_excerpt=True)
     for row in rows:
         item = Item(
@@ -45,7 +45,11 @@ def read(rows: Iterable[Row]) -> Plan:
 
 
 def _skipped(builder: Builder, row: Row) -> str | None:
-    """Use the dates first, because each team names its own states."""
+    """Return the reason to skip an issue, or None if it is open.
+
+    Status names differ between teams, so the "Canceled", "Completed" and "Archived" date columns take
+    precedence over the status.
+    """
     for column, reason in (("canceled", DROPPED), ("completed", DONE), ("archived", "archived")):
         if row.text(column).lower() not in ("", "false"):
             return reason

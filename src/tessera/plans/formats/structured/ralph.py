@@ -1,4 +1,7 @@
-"""Read Ralph's `prd.json`. Its stories build on each other, in the order of their priority from 1."""
+"""Read the `prd.json` file of the Ralph agent loop, which lists user stories.
+
+Stories run in order of priority, starting with 1.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ _NOT_TEXT: Final = frozenset({"id", "title", "description", "priority", "passes"
 
 
 def matches(document: dict[str, Any]) -> bool:
-    """Return True if a JSON object has Ralph's user stories."""
+    """Return True if a JSON object is the `prd.json` file of the Ralph agent loop."""
     return any(
         isinstance(stories := document.get(name), list)
         and (
@@ -30,7 +33,10 @@ def matches(document: dict[str, Any]) -> bool:
 
 
 def read(documents: list[Any], file: str) -> Plan:
-    """Read the stories. They run one after another, unless the file names their dependencies."""
+    """Build a plan with one item for each user story in a `prd.json` file.
+
+    The stories run one after another by priority, unless the file lists dependencies.
+    """
     builder = Builder(NAME)
     has_dependencies = False
     for document in objects(documents, Place(file, 1)):

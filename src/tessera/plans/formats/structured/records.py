@@ -1,4 +1,4 @@
-"""Parse JSON into objects that know their line, and read their fields whatever type a tool gave them."""
+"""Parse JSON into `Record` objects, which carry a line number and accept fields of any type."""
 
 from __future__ import annotations
 
@@ -20,16 +20,19 @@ _SUFFIXES: Final = (".json", ".jsonl", ".ndjson", ".jsonc", ".json5")
 
 
 class Record(dict[str, Any]):
-    """A JSON object, and the place where it starts."""
+    """A parsed JSON object, with the file and line at which it starts."""
 
     place: Place
 
     def text(self, *names: str) -> str:
-        """Return the first of these fields that has a value, as text. Return "" if none has."""
+        """Return the value of the first non-empty field in `names` as text, or "" if all are empty."""
         return next(filter(None, (_as_text(self.get(name)) for name in names)), "")
 
     def values_of(self, *names: str) -> list[Any]:
-        """Return the elements of these fields. A single value counts as an array of one."""
+        """Return the values of the fields in `names` as one flat list, leaving out nulls and "".
+
+        Each field may hold an array or a single value.
+        """
         arrays = (value if isinstance(value, list) else [value] for value in map(self.get, names))
         return [element for array in arrays for element in array if element not in (None, "")]
 
@@ -38,21 +41,25 @@ class Record(dict[str, Any]):
         return objects(self.values_of(name), self.place, f"every element of {name!r}")
 
     def sections(self, *names: str) -> list[tuple[str, str]]:
-        """Return a label and the text for each of these fields: `testStrategy` is "Test strategy"."""
+        """Return a (label, text) pair for each field in `names`.
+
+        The label is derived from the name. For example, `testStrategy` becomes "Test strategy".
+        """
         return [(re.sub(r"_|(?<=[a-z])(?=[A-Z])", " ", name).capitalize(), self.text(name)) for name in names]
 
 
 def objects(values: list[Any], place: Place, what: str = "every entry") -> list[Record]:
-    """Return the values. Raise `InvalidRequest` unless all of them are objects."""
+    """Return `values` unchanged, or raise `InvalidRequest` if any of them is not a JSON object."""
     if not all(isinstance(value, Record) for value in values):
         raise InvalidRequest(f"{place}: {what} must be a JSON object")
     return values
 
 
 def parse(text: str, file: str, *, is_required: bool) -> list[Any] | None:
-    """Return the documents in a text, or the elements of its array. Every object is a `Record`.
+    """Parse JSON or JSON Lines into a list of values, in which every object is a `Record`.
 
-    Return None if the text is not meant to be JSON. Raise `InvalidRequest` if it is invalid JSON.
+    A top-level array is unpacked into its elements. Returns None if the text does not look like JSON and
+    `is_required` is False. Raises `InvalidRequest` for invalid JSON.
     """
     is_required = is_required or bool(_CERTAINLY_JSON.match(text))
     if not is_required and not text.lstrip().startswith(("{", "[")):
@@ -71,7 +78,10 @@ def parse(text: str, file: str, *, is_required: bool) -> list[Any] | None:
 
 
 def beginning(head: str) -> list[Any]:
-    """Return the first document or array element in a text that may be cut off, or [] if it is invalid."""
+    """Parse the first JSON document or array element in `head`, which may be truncated.
+
+    Returns a list with that one value, or [] if `head` is not valid JSON.
+    """
     closers: list[str] = []
     end = 0
     for token in _BRACKETS.finditer(head):
@@ -98,7 +108,7 @@ def _documents(text: str) -> Iterator[Any]:
 
 
 def _places(text: str, file: str) -> Iterator[Place]:
-    """Yield the place of each opening brace."""
+    """Yield the file and line at which each JSON object in `text` starts."""
     line = 1
     for token in _OPENINGS.finditer(text):
         if token[0] == "\n":
@@ -108,7 +118,10 @@ def _places(text: str, file: str) -> Iterator[Place]:
 
 
 def _located(value: Any, places: Iterator[Place]) -> Any:
-    """Replace objects with records. They are visited in the order of their opening braces."""
+    """Return `value` with every dict in it converted to a `Record` that has a line number.
+
+    `places` must yield the position of each JSON object, in source order.
+    """
     if isinstance(value, list):
         return [_located(element, places) for element in value]
     if isinstance(value, float) and value.is_integer():

@@ -1,4 +1,7 @@
-"""Read the rows of a CSV export by column name. A name may repeat, with one value in each column."""
+"""Read the rows of a CSV export by column name.
+
+Several columns may have the same name, so each name maps to a list of values.
+"""
 
 from __future__ import annotations
 
@@ -46,13 +49,16 @@ class Row(NamedTuple):
 
 
 def first_lines(text: str) -> list[str]:
-    """Return the lines among which a header can be."""
+    """Return the first lines of `text`, in which to search for the CSV header row."""
     csv.field_size_limit(BRIEF_BYTES_MAX)
     return list(islice(io.StringIO(text[:_HEAD_CHARS], newline=""), 2 * TITLE_ROWS_MAX))
 
 
 def header(text: str, matches: Callable[[set[str]], bool]) -> Header | None:
-    """Find the first row whose column names match. A table inside a Markdown document does not count."""
+    """Return the first CSV row whose set of column names satisfies `matches`, or None.
+
+    Returns None for a Markdown table, which would otherwise pass as pipe-separated CSV.
+    """
     lines = first_lines(text)
     for separator in SEPARATORS:
         for number, cells in islice(read_rows(lines, separator, strict=False), TITLE_ROWS_MAX):

@@ -1,4 +1,7 @@
-"""Read Taskmaster's `tasks.json`: `{"TAG": {"tasks": […]}}`, or the legacy `{"tasks": […]}`."""
+"""Read the `tasks.json` file of the Taskmaster planning tool.
+
+The layout is `{"TAG": {"tasks": […]}}`, where a tag is a named task list, or the legacy `{"tasks": […]}`.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ _OWN_FIELDS: Final = frozenset({"dependencies", "subtasks", "testStrategy", "det
 
 
 def matches(document: dict[str, Any]) -> bool:
-    """Return True if a JSON object has Taskmaster's tasks, at the top or under a tag."""
+    """Return True if a JSON object is a Taskmaster `tasks.json` file, in either layout."""
     tasks = [task for tag in _tags(document).values() for task in tag["tasks"] if isinstance(task, dict)]
     if not tasks:
         return "master" in _tags(document)
@@ -23,7 +26,7 @@ def matches(document: dict[str, Any]) -> bool:
 
 
 def read(documents: list[Any], file: str) -> Plan:
-    """Read the tasks and subtasks of every tag."""
+    """Build a plan from the tasks and subtasks in all of the file's tags (named task lists)."""
     builder = Builder(NAME)
     tags = [tag for document in objects(documents, Place(file, 1)) for tag in _tags(document).items()]
     if not tags:
@@ -50,7 +53,11 @@ def _tags(document: dict[str, Any]) -> dict[str, Any]:
 def _add(
     builder: Builder, task: Record, tag: str, parent: Item | None = None, siblings: Container[str] = ()
 ) -> None:
-    """Add a task and its subtasks. Ids count within a tag, and those of subtasks within their task."""
+    """Add a task and its subtasks to `builder`.
+
+    Task ids are unique only within a tag (a named task list), and subtask ids only within their parent. Keys
+    are therefore qualified, as in "backend/3.1".
+    """
     prefix = "" if tag == "master" else f"{tag}/"
 
     def key(reference: str) -> str:

@@ -1,4 +1,4 @@
-"""Read Trello's JSON export of a board or of one card. The name of a card's list is its state."""
+"""Read Trello's JSON export of a board or of one card. A card's list name is used as its status."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ def matches(document: dict[str, Any]) -> bool:
 
 
 def read(documents: list[Any], file: str) -> Plan:
-    """Read the cards list by list, from top to bottom. Checklists become part of a card's text."""
+    """Build a plan with one item for each Trello card, in board order.
+
+    A card's checklists become part of the item's body.
+    """
     builder = Builder(NAME)
     for board in objects(documents, Place(file, 1)):
         lists = {column.text("id"): column for column in _lists(board)}
@@ -50,7 +53,11 @@ def read(documents: list[Any], file: str) -> Plan:
 
 
 def _lists(board: Record) -> list[Record]:
-    """Return the lists of a board. The export of a card names its list only in its history, newest first."""
+    """Return the Trello lists (columns) that an export mentions.
+
+    The export of a single card has no `lists` field, so its lists are collected from the card's activity log,
+    oldest first.
+    """
     if "idList" not in board:
         return board.records("lists")
     changes = [data for action in reversed(board.records("actions")) for data in action.records("data")]

@@ -1,4 +1,4 @@
-"""Refuse structured data that is not a known plan, so that its lines do not become tasks."""
+"""Reject structured data in an unknown format, so that its lines are not read as tasks."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ _BATCH: Final = "To enqueue each {} as it is, use `tessera enqueue-batch`"
 
 
 def json_error(documents: list[Any], file: str, formats: Sequence[str]) -> InvalidRequest:
-    """Return the error for JSON in an unknown format. It names the array or the fields."""
+    """Build the error for JSON that is not in a known plan format.
+
+    As a hint, the message suggests a nested array to extract, or lists the first object's field names.
+    """
     first = documents[0]
     hint = ""
     if len(documents) == 1 and (path := largest_array(first)):
@@ -108,9 +111,9 @@ def _header(lines: list[str]) -> tuple[str, int, list[str]]:
 
 
 def _is_csv(lines: list[str]) -> bool:
-    """Return True for short column names above rows of the same width.
+    """Return True if the lines look like CSV: short column names, then rows with as many cells.
 
-    Prose has a space after each comma, which a program does not write.
+    A header with a space after the separator is taken to be prose.
     """
     separator, number, names = _header(lines)
     if sum(map(bool, names)) < 2 or not all(map(_COLUMN_NAME.fullmatch, names)):
