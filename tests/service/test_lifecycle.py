@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import time
 from pathlib import Path
 
@@ -86,6 +87,30 @@ def test_a_port_in_use_is_reported(tmp_path: Path, service: RunningService) -> N
     taken = startup_error(tmp_path, "--port", "0", TESSERA_METRICS_PORT=str(service.port))
     assert "TESSERA_METRICS_PORT" in taken
     assert "cannot listen on" in taken
+
+
+# Another program starts to listen on the service's port while the service opens its store.
+_LOSES_THE_PORT = """
+import socket, sys
+from tessera.cli.main import main
+from tessera.service import lifecycle
+
+rival, open_store = socket.socket(), lifecycle._ServiceRunner._open_store
+rival.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+rival.bind(("127.0.0.1", 0))
+lifecycle._ServiceRunner._open_store = lambda *arguments: rival.listen() or open_store(*arguments)
+sys.argv += ["--port", str(rival.getsockname()[1])]
+main()
+"""
+
+
+def test_a_port_that_is_taken_during_startup_is_reported(tmp_path: Path) -> None:
+    argv = [sys.executable, "-c", _LOSES_THE_PORT, "serve", "--store", str(tmp_path / "store.db")]
+    ended = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False)
+
+    assert ended.returncode == 1
+    (line,) = ended.stderr.splitlines()
+    assert line.startswith("error: invalid_request: cannot listen on 127.0.0.1:")
 
 
 def test_the_metrics_port_must_differ_from_the_service_port(tmp_path: Path) -> None:

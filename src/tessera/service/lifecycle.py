@@ -192,8 +192,9 @@ class _ServiceRunner(Struct, frozen=True):
             coroutines.append(self.notifier.run(engine, service.listening))
         background = [loop.create_task(coroutine) for coroutine in coroutines]
         sockets = [listeners[0], *(listeners[0].dup() for _ in range(ACCEPTS_PER_TURN - 1))]
-        serving = loop.create_task(server.serve(sockets=sockets))
         try:
+            _listen(listeners[0])
+            serving = loop.create_task(server.serve(sockets=sockets))
             await self._until_started(server, serving)
             gc.freeze()  # scanning all loaded objects for garbage would pause every request
             gc.set_threshold(YOUNG_OBJECTS_MAX)
@@ -335,13 +336,20 @@ def _listener_or_free(host: str, port: int) -> socket.socket:
     only `listen` reveals the conflict.
     """
     with suppress(InvalidRequest):
-        listener = _listener(host, port)
-        with suppress(OSError):
-            listener.listen(BACKLOG)
-            return listener
-        listener.close()
+        return _listen(_listener(host, port))
     listener = _listener(host, 0)  # this raises if the host was the problem
     log.info("port %d is not available; using port %d", port, listener.getsockname()[1])
+    return listener
+
+
+def _listen(listener: socket.socket) -> socket.socket:
+    """Listen on a bound socket and return it. Raise `InvalidRequest` if another process now has the port."""
+    try:
+        listener.listen(BACKLOG)
+    except OSError as error:
+        host, port = listener.getsockname()[:2]
+        listener.close()
+        raise InvalidRequest(f"cannot listen on {host}:{port}: {error.strerror}") from error
     return listener
 
 
