@@ -107,6 +107,7 @@ def test_the_agent_requests_changes_and_the_branch_cannot_steer_it(
     assert "Name this number." in fourth
     assert "Your answer was" not in fourth
     assert review_of(project, "again1:one").includes == ()
+    assert messages.count("sh is reviewing: Do one") == 2
     assert "approved by sh, reviewer agent: Do one" in messages
     transcript = "".join(entry.text for entry in project.store.transcript("land:one").entries)
     assert all(part in transcript for part in ("Review of ", "Be strict.", "On second thought"))

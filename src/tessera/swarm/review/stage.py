@@ -140,6 +140,7 @@ class ReviewStage:
     def _ask_agent(self, candidate: Candidate, new: Preview, review: Review) -> Review | Postponed:
         assert self._reviewer is not None
         context, review = candidate.context, replace(review, reviewer=self._reviewer.name)
+        self._say(f"{self._reviewer.name} is reviewing: {candidate.title}")
         try:
             self._reviewer.review(
                 candidate, new, lambda verdict: _save(context, replace(review, verdict=verdict))
