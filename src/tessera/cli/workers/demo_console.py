@@ -36,15 +36,15 @@ from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.supervisor import task_status
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.processes import STOP_SECONDS, Signals
+from tessera.swarm.supervisor.up import STARTED
 
 PAUSE_SECONDS: Final = 1.2  # after each step of an agent
 READING_SECONDS: Final = 4.0  # before the scripted user answers
 POLL_SECONDS: Final = 0.2
 # These lines of `tessera up` have instructions that work only in the repository. The demo prints its own.
 _HINT: Final = re.compile(
-    r"^(To see the agents|the key for|http://|needs an answer|needs review|The reviewer still)|sign-in`$"
+    rf"^({STARTED}|the key for|http://|needs an answer|needs review|The reviewer still)|sign-in`$"
 )
-_READY: Final = "To see the agents"  # printed once the plan is stored and the preflight is over
 _INTRODUCTION: Final = """\
 Three scripted agents work through a plan of {tasks} tasks. No model is involved,
 and nothing costs money. The worktrees, tests and merge queue are real.
@@ -142,7 +142,7 @@ class Console:
         """Print the new lines from `tessera up`."""
         *lines, self._partial_line = (self._partial_line + self._log.read()).split("\n")
         for line in lines:
-            self._is_ready |= line.startswith(_READY)
+            self._is_ready |= line.startswith(STARTED)
             if not _HINT.search(line):
                 click.echo(line)
 

@@ -36,6 +36,8 @@ MISS_LIMIT: Final = 10
 POLL_SECONDS: Final = 0.5
 MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
 NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
+# Starts the line that is printed once the plan is stored and the preflight is over. The demo waits for it.
+STARTED: Final = "To see the agents and their questions"
 _UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
 
 
@@ -104,7 +106,7 @@ class RunningSwarm:
         if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
             self._say("stopped before any agent started")
             return self._drain.is_empty()
-        self._say(f"To see the agents and their questions: {self._advice.command('top')}")
+        self._say(f"{STARTED}: {self._advice.command('top')}")
         try:
             while not signals.stop.is_set():
                 try:
