@@ -246,7 +246,7 @@ def test_incomplete_export_exits_1(cli, store, enqueue, tmp_path) -> None:
         ('"instructions":[]', '"instructions":7', "line 3: instructions:"),
         ('"priority":0', '"priority":0.5', "line 5: priority:"),
         ('"attempts":0', f'"attempts":{10**30}', "line 5: attempts:"),
-        ('"type":"task"', '"type":[]', "line 5: not an object with a type"),
+        ('"type":"task"', '"type":[]', "line 5: the entry is not a JSON object"),
         ('"brief":{}', '"brief":' + "[" * 100_000 + "]" * 100_000, "line 5: nested too deeply"),
         ('"lines":4', '"lines":5', "line 7: the export had 5 lines"),
     ],

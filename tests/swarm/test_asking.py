@@ -139,7 +139,9 @@ def test_an_error_while_deciding_fails_the_attempt(project: Project) -> None:
     with worker_for(project, WAITING, []) as worker:
         (project.state / "requests").touch()
         worker.run(once=True)
-    assert project.outputs("a")[0].startswith("cannot decide on a permission request: FileExistsError")
+    assert project.outputs("a")[0].startswith(
+        "Tessera could not process the agent's permission request: FileExistsError"
+    )
 
 
 def test_an_unknown_protocol_version_is_refused(project: Project) -> None:

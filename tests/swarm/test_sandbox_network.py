@@ -292,7 +292,7 @@ def test_the_users_own_proxy_carries_allowed_requests(stack, listen, scheme, tmp
     assert client.ask("CONNECT a.far.test:443", body=b"late\n").endswith("\r\n\r\nearly late\n")
     second = b"GET http://unlisted.test/ HTTP/1.1\r\nHost: unlisted.test\r\n\r\n"
     assert client.ask("GET http://a.far.test/x", body=second).endswith("hello")
-    assert "own proxy responded with status 407" in client.ask("CONNECT refused.far.test:443")
+    assert "upstream proxy responded with status 407" in client.ask("CONNECT refused.far.test:443")
     assert client.ask("CONNECT unlisted.test:443").startswith("HTTP/1.1 403")
     for host in ("a.near.test", "127.0.0.1"):
         assert client.ask(f"GET http://{host}:{web.port}/").endswith("hello")

@@ -240,7 +240,7 @@ def test_up_against_a_service(project: Project, cli: InProcess, tmp_path: Path) 
     (tmp_path / "key").write_text(key)
     with project.start("serve", "--port", "0") as service:
         flags = ("--store", service.stdout.readline().strip(), "--key-file", str(tmp_path / "key"))
-        assert "the key may not create queues" in cli.run("up", "--drain", *flags, code=1)
+        assert "cannot find or create the queue" in cli.run("up", "--drain", *flags, code=1)
         project.store.define_queue("fixes.landing")
         output = cli.run("up", "--drain", *flags)
         assert advice_in(output) == [shlex.join(("tessera", "top", *flags))]

@@ -147,7 +147,8 @@ class AsyncVerbs:
                 brief: The task's input: a dict, dataclass or model of up to 1 MiB when encoded as JSON.
                 title: A label for task lists. Derived from the brief by default.
                 priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
-                effect_class: What the task may change: "read" (default), "write-internal", "write-repo" or
+                effect_class: The task's allowed side effects: "read" (default), "write-internal",
+                    "write-repo" or
                     "public".
                 task_id: Your own id for the task. If the queue already has a task with this id, nothing
                     changes.
@@ -202,7 +203,7 @@ class AsyncVerbs:
             task_id: The task's id.
             wait_seconds: Wait up to this long (0 to 30) for the task to be done, dead or cancelled.
             follow: If the task was requeued, return the task that currently continues its work.
-            original: Return the brief as it was before any edit.
+            original: Return `brief`, the task's input, as it was before any edit.
 
         Returns:
             The task in its current state, even if the wait timed out. Use `result` to wait for its output.
@@ -364,8 +365,9 @@ class AsyncVerbs:
     async def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
-        Logs a warning if a parent or dependent task has stopped waiting for the result. Also logs one if the
-        successor has a failed child or dependency. Requires admin permission.
+        Logs a warning if a parent or dependent task has already continued or ended without this task's
+        result. Also logs one if the new task inherits a failed child or dependency. Requires admin
+        permission.
 
         Args:
             task_id: The dead task's id.
@@ -408,8 +410,8 @@ class AsyncVerbs:
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the request safe to repeat: the same key returns the same lease until that
                 lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
@@ -448,14 +450,14 @@ class AsyncVerbs:
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Lease | models.Empty:
-        """Lease the next ready task like `claim`, or find out when to try again.
+        """Lease the next ready task or, if there is none, return when to try again.
 
         Args:
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the request safe to repeat: the same key returns the same lease until that
                 lease ends.
             wait_seconds: How long to wait for a task, from 0 to 30.
@@ -497,8 +499,8 @@ class AsyncVerbs:
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the request safe to repeat: the same key returns the leases from the first
                 request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
@@ -534,15 +536,15 @@ class AsyncVerbs:
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Leases | models.Empty:
-        """Lease several ready tasks like `claim_batch`, or find out when to try again.
+        """Lease several ready tasks or, if there are none, return when to try again.
 
         Args:
             queue: The queue to claim from. Several queues are served in proportion to their `weight`.
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the request safe to repeat: the same key returns the leases from the first
                 request, except any that have ended.
             wait_seconds: How long to wait for a task, from 0 to 30.
@@ -696,7 +698,8 @@ class AsyncVerbs:
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
-        The submits stand whatever happens to the claim, which never waits and raises no error.
+        The results are stored even if the claim fails. The claim does not wait for tasks, and a failed claim
+        returns no leases instead of raising an error.
 
         Args:
             submits: One dict per result, with the arguments of `submit`.
@@ -704,8 +707,8 @@ class AsyncVerbs:
             worker: The worker's name, which is recorded in the leases and the event log.
             limit: The maximum number of tasks to lease, from 1 to 100.
             kinds: Claim only tasks of these kinds.
-            effect_classes: Claim only tasks of these effect classes. Defaults to all that the API key
-                permits.
+            effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
+                listed. Defaults to all that the API key permits.
             idempotency_key: Makes the claim safe to repeat: the same key returns the leases from the first
                 request, except any that have ended. `claim_batch` accepts the same key.
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
@@ -750,7 +753,7 @@ class AsyncVerbs:
             NotFound: The task or a child's queue does not exist.
             StaleLease: The lease has ended or the token is outdated.
             InvalidRequest: A child's id is in use, `after` is invalid, or tasks would nest too deeply.
-            ScopeDenied: A child's effect class is broader than its parent's.
+            ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
         """
         return (
             await self._call(
@@ -763,8 +766,9 @@ class AsyncVerbs:
     ) -> list[str]:
         """Split a leased task into as many as 10,000 child tasks and end the lease.
 
-        Unlike `split`, this does not limit the number of unfinished tasks under one root task. Read the
-        children's outputs with `child_results`, because a lease includes only 4 MiB of them.
+        Unlike `split`, this does not limit the number of unfinished tasks under one root task. When the
+        parent is claimed again, `lease.children` holds at most 4 MiB of the children's outputs. Use
+        `child_results` to read them all.
 
         Args:
             task_id: The leased task's id.
@@ -778,7 +782,7 @@ class AsyncVerbs:
             NotFound: The task or a child's queue does not exist.
             StaleLease: The lease has ended or the token is outdated.
             InvalidRequest: A child's id is in use, `after` is invalid, or tasks would nest too deeply.
-            ScopeDenied: A child's effect class is broader than its parent's.
+            ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
         """
         return (
             await self._call(
@@ -848,7 +852,7 @@ class AsyncVerbs:
     async def read_lease(
         self, task_id: str, fencing_token: int, part: str, first: int = 0, length: int = 4096
     ) -> models.LeaseText:
-        """Read part of an active lease's data, such as the brief, in chunks of JSON text.
+        """Read part of an active lease's data, such as the task's input, in chunks of JSON text.
 
         Args:
             task_id: The leased task's id.
@@ -915,7 +919,7 @@ class AsyncVerbs:
         return (await self._call("reap")).reaped
 
     async def register_job(self, task_id: str, fencing_token: int, job_id: str, model: str) -> models.Job:
-        """Record that a model call (a job) was started for a leased task, so that its cost can be tracked.
+        """Record that an LLM call (a "job") was started for a leased task, to track its cost.
 
         Repeating the call with the same arguments changes nothing.
 
@@ -943,7 +947,7 @@ class AsyncVerbs:
         usage: Mapping[str, Any] | None = None,
         cost_usd: float | None = None,
     ) -> models.Job:
-        """Record a model job's status, usage or cost. Omitted values are unchanged.
+        """Record the status, usage or cost of an LLM call (a "job"). Omitted values are unchanged.
 
         If a job is marked as cancelled while its lease is still active, the attempt at the task fails.
 
@@ -965,7 +969,7 @@ class AsyncVerbs:
     async def jobs(
         self, task_id: str | None = None, *, limit: int = 100, after: str | None = None
     ) -> models.Jobs:
-        """List one page of model jobs (recorded LLM calls), oldest first.
+        """List one page of recorded LLM calls ("jobs"), oldest first.
 
         Args:
             task_id: Only this task's jobs.
@@ -1217,11 +1221,12 @@ class AsyncVerbs:
     async def define_shared_limit(
         self, resource: str, at_once: int | None = None, per_minute: int | None = None
     ) -> models.SharedLimit:
-        """Limit a resource across all queues, such as a provider's account, and share its pauses.
+        """Set a concurrency or rate limit on a resource, such as a provider's account, in all queues.
 
-        The limit also covers queues that are defined later. Existing leases continue, and count towards it.
-        Limits of single queues apply as well. This replaces any earlier shared limit with the same name.
-        Requires admin permission for all queues.
+        Pausing the resource in one queue (see `pause_starts`) then pauses it in all queues. The limit also
+        covers queues that are defined later. Existing leases continue, and count towards it. Limits of single
+        queues apply as well. This replaces any earlier shared limit with the same name. Requires admin
+        permission for all queues.
 
         Args:
             resource: The resource that tasks name in `uses`. A pattern such as "account:*" gives each
@@ -1259,14 +1264,14 @@ class AsyncVerbs:
         """Get the limits that apply across all queues.
 
         Args:
-            resource: Return only the limit that applies to this name or pattern, without usage. Any key can
-                do this. The whole list requires admin permission for all queues.
+            resource: Return only the limit that applies to this name or pattern, and omit current usage. Any
+                API key can do this. The whole list requires admin permission for all queues.
             limit: The maximum number of resources per page, up to 1,000.
             after: The `next` cursor of the previous page.
 
         Returns:
-            The `limits` and the `next` cursor. `used` has the total leases and the pause of each shared
-            resource that is in use or paused.
+            The `limits` and the `next` cursor. `used` lists each shared resource that is in use or paused,
+            with its number of leased tasks and the end of any pause.
         """
         return await self._call("shared_limits", resource=resource, limit=limit, after=after)
 
@@ -1450,7 +1455,7 @@ class AsyncVerbs:
     ) -> models.Questions:
         """List one page of questions with their answers, oldest first.
 
-        The questions of parked tasks are included.
+        This includes the questions of parked tasks (tasks waiting for input).
 
         Args:
             task_id: Only questions about this task.
@@ -1494,7 +1499,7 @@ class AsyncVerbs:
     ) -> models.Instructions:
         """Set standing instructions for a queue's workers. Requires admin permission.
 
-        Each worker receives the text once, in the handover of its next lease.
+        Each worker receives the text once, in `lease.handover` of the next task that it claims.
 
         Args:
             queue: The queue's name.
@@ -1636,7 +1641,7 @@ class AsyncVerbs:
         return blob.sha256
 
     async def step_blob(self, task_id: str, sha256: str) -> bytes:
-        """Read a blob of a task's steps. It is verified against its hash first.
+        """Read part of a large step output, as stored by `put_step_blob`, and verify its hash.
 
         Args:
             task_id: The task's id.
@@ -1678,7 +1683,7 @@ class AsyncVerbs:
             by: Return a series for each "queue", "worker" or "model".
             queue: Only this queue.
             worker: Only this worker.
-            model: Only this model's jobs.
+            model: Only calls to this model.
             order: Which series come first: most "attempts", "slowest", most "failures", highest "cost", or
                 by "name".
             limit: The number of series. The rest are added up in `others`.
@@ -1707,7 +1712,9 @@ class AsyncVerbs:
         )
 
     async def update_statistics(self) -> models.StatisticsUpdated:
-        """Count one page of new events and model jobs. Only a store that has no service needs this.
+        """Add one page of new events and LLM calls to the statistics.
+
+        A running service does this automatically.
 
         Returns:
             The number `counted`, and whether there are `more`.
@@ -1727,11 +1734,12 @@ class AsyncVerbs:
                 kinds: The task kinds that the key can access. Default: `["*"]` (all).
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
-                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
-                    claims). Default: none.
+                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
+                    (claiming a workspace's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The workspace of a key with the "agent:runtime" scope.
-                approval: An approval from `issue_approval`. Required for the "public" effect class.
+                approval: An approval from `issue_approval`. Required if `effect_classes` includes "public"
+                    (side effects that are visible to the outside world).
 
         Returns:
             The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.
@@ -1747,7 +1755,7 @@ class AsyncVerbs:
         return await self._call("issue_key", **body)
 
     async def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
-        """Approve the creation of one API key with the "public" effect class.
+        """Approve the creation of one API key that permits "public" side effects, such as publishing.
 
         The approval is valid for one hour, for a single use, and only for exactly these permissions.
 
@@ -1757,8 +1765,8 @@ class AsyncVerbs:
                 kinds: The task kinds that the key can access. Default: `["*"]` (all).
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
-                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime" (lite
-                    claims). Default: none.
+                scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
+                    (claiming a workspace's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The workspace of a key with the "agent:runtime" scope.
 
@@ -1883,7 +1891,7 @@ class AsyncVerbs:
         return await self._call("record_history", store=store, key=key, limit=limit, after=after)
 
     async def stores(self) -> list[str]:
-        """List all record stores.
+        """List all record stores (named collections of versioned JSON documents).
 
         Returns:
             The sorted names of the stores that contain a record.
@@ -1973,7 +1981,8 @@ class AsyncVerbs:
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: Mark the blob as the content of an object. Retention then removes the blob together
+            for_object: Mark the blob as the content of an object (a versioned file in a bucket). Retention
+                then removes the blob together
                 with the last object version that uses it. Used when importing an export.
 
         Returns:
@@ -2007,7 +2016,7 @@ class AsyncVerbs:
     async def blob_content(
         self, sha256: str, start: int | None = None, stop: int | None = None
     ) -> models.Content:
-        """Read a blob like `get_blob`, but as chunks with metadata.
+        """Read a blob or a byte range of it, as chunks with metadata.
 
         Args:
             sha256: The hash returned by `put_blob`.
@@ -2142,7 +2151,7 @@ class AsyncVerbs:
         start: int | None = None,
         stop: int | None = None,
     ) -> models.Content:
-        """Read an object like `get_object`, but as chunks with metadata.
+        """Read an object (a versioned file) or a byte range of it, as chunks with metadata.
 
         Args:
             bucket: The bucket's name.
@@ -2255,10 +2264,12 @@ class AsyncVerbs:
             workspace_id: The workspace's id.
             role_id: An id that starts with "role_".
             name: The display name.
-            topic_id: The log topic that receives the role's claims. Defaults to a new topic in the store's
+            topic_id: The topic (an ordered message log) to which agents in this role post claims. Defaults to
+                a new topic in the store's
                 own log. A role's topic cannot be changed later.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: The accounts to trust. Messages that other accounts post to the topic are ignored.
+            accounts: The ids of the Hedera accounts whose claims count. Messages that other accounts post to
+                the topic are ignored.
 
         Returns:
             The role.
@@ -2470,14 +2481,15 @@ class AsyncVerbs:
         after: str | None = None,
         task_id: str | None = None,
     ) -> models.Claims:
-        """List one page of lite claims (claims decided by an ordered log), oldest first.
+        """List one page of the claims made with `claim_next` or `claim_task`, oldest first.
 
         Both successful and unsuccessful claims are listed.
 
         Args:
             workspace_id: Only claims in this workspace.
-            topic_id: Only claims in this topic.
-            state: Only claims in this state: "reserved", "claimed", "missed" or "void".
+            topic_id: Only claims posted to this topic (ordered log).
+            state: Only claims in this state: "reserved" (undecided), "claimed" (won), "missed" (lost) or
+                "void" (abandoned).
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
             task_id: Only claims for this task.
@@ -2503,7 +2515,7 @@ class AsyncVerbs:
     ) -> models.TopicMessages:
         """Read one page of a role's claim log (its topic).
 
-        The messages have the format that a Hedera mirror node returns.
+        The messages have the format that a Hedera mirror node (the network's read API) returns.
 
         Args:
             role_id: The role's id.
@@ -2539,12 +2551,13 @@ class AsyncVerbs:
         return found.secret
 
     async def recover_claims(self) -> models.Recovered:
-        """Finish lite claims (claims decided by an ordered log) that were interrupted at least a minute ago.
+        """Finish `claim_next` and `claim_task` calls that were interrupted at least a minute ago.
 
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            How many claims are now `claimed`, `missed` or `void`, and how many proofs were `verified`.
+            How many claims are now `claimed` (won), `missed` (lost) or `void` (abandoned). `verified` counts
+            the claims whose proof was confirmed against the ordered log.
         """
         return await self._call("recover_claims")
 
@@ -2615,7 +2628,7 @@ class AsyncVerbs:
         )
 
     async def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
-        """Look up saved advice ("reflexes") and past failures that resemble a planned piece of work.
+        """Look up reflexes (saved procedures) and past failures that resemble some planned work.
 
         Args:
             query: A description of the work.
@@ -2648,10 +2661,10 @@ class AsyncVerbs:
                 queue: Only tasks in this queue.
                 state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
                 kind: Only tasks of this kind.
-                effect_class: Only tasks of this effect class.
+                effect_class: Only tasks of this effect class (allowed side effects).
                 worker: Only tasks that this worker holds now, or for which it submitted the last result.
                 error: Text that the last error contains, ignoring case.
-                text: Words that occur in the brief, output, error or notes.
+                text: Words that occur in the task's input, output, error or notes.
                 cause: The `cause` of a group returned by `failures`.
                 since: Only tasks last changed at or after this time (RFC 3339).
                 until: Only tasks last changed at or before this time (RFC 3339).
@@ -2896,9 +2909,11 @@ class AsyncVerbs:
     async def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        Tasks that the change created by requeuing are cancelled, unless a worker has claimed them. Tasks that
-        the change cancelled are requeued. Dismissals and edits are reverted. The undo uses several
-        transactions.
+        - A requeue is undone by cancelling the new tasks, except those that a worker has already claimed.
+        - A cancellation is undone by requeuing the tasks.
+        - Dismissed tasks appear in `failures` again, and edited tasks get their old values back.
+
+        The undo uses several transactions.
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
@@ -2956,7 +2971,7 @@ class AsyncVerbs:
     async def costs(
         self, queue: str | None = None, since: str | None = None, until: str | None = None
     ) -> models.Costs:
-        """Sum the cost of model jobs (recorded LLM calls).
+        """Sum the cost of recorded LLM calls ("jobs").
 
         Args:
             queue: Only jobs in this queue.
@@ -3116,7 +3131,7 @@ class AsyncVerbs:
                 that call while the response's `left` is True.
             queues: The queues that `finish` applies to. Defaults to all.
             conflicts: The `conflicts` returned by earlier calls: names that the store already uses for
-                different data.
+                different data. Entries that belong to these names are skipped.
 
         Returns:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
