@@ -9,11 +9,27 @@ from __future__ import annotations
 from tessera.surface import SURFACE
 from tests.system.model.coverage import EXEMPT, MODELLED, OTHER, WORKFLOW
 from tests.system.model.engines import Sqlite
-from tests.system.model.search import explore
+from tests.system.model.search import explore, replay
 
 
 def test_sqlite_agrees_with_the_model() -> None:
     explore(Sqlite(), runs=3, long_runs=200, length=400, must_reach=[*MODELLED, *WORKFLOW, *OTHER])
+
+
+def test_a_rate_limit_counts_only_the_starts_made_while_it_applies() -> None:
+    limit = {"queue": "alpha", "resource": "account:a"}
+    task = {"queue": "alpha", "kind": "build", "brief": {}, "uses": ["account:a"]}
+    history = [
+        (1, "define_queue", {"name": "alpha"}),
+        (2, "define_limit", {**limit, "resource": "account:*", "per_minute": 1}),
+        (3, "enqueue", task),
+        (4, "enqueue", task),
+        (5, "define_limit", {**limit, "at_once": 1}),
+        (6, "claim", {"queue": "alpha", "worker": "ann"}),
+        (7, "define_limit", limit),
+        (8, "claim", {"queue": "alpha", "worker": "ann"}),
+    ]
+    replay(Sqlite(), 1.0, history)
 
 
 def test_every_mutating_operation_is_modelled_or_exempt() -> None:

@@ -24,9 +24,11 @@ def define_limit(
     per_minute: int | None = None,
 ) -> Fields:
     model.queue(queue)
-    model.limits.pop((queue, kind, resource), None)
+    previous = model.limits.pop((queue, kind, resource), None)
     if at_once or per_minute:
         model.limits[queue, kind, resource] = Limit(at_once, per_minute, len(model.starts))
+    elif previous and not previous.per_minute and (pattern := _limit(model, (queue, kind, resource))):
+        pattern.first_start = len(model.starts)  # no rate limit applied, so the starts were not counted
     return Fields(queue=queue, kind=kind, resource=resource, at_once=at_once, per_minute=per_minute)
 
 
