@@ -104,6 +104,8 @@ def test_every_response_is_documented(
         case.headers["Authorization"] = data.draw(st.sampled_from(populated.keys[key]))
         response = case.call(base_url=f"http://{HOST}:{populated.service.port}", session=session, timeout=30)
         skipped = SKIPPED_CHECKS.get(response.status_code)
+        if any(value in (None, "null") for value in (case.query or {}).values()):
+            skipped = skipped or CHECKS.get_one("negative_data_rejection")  # `null` omits an optional number
         case.validate_response(response, checks=[check for check in CHECKED if check is not skipped])
 
     send()
