@@ -148,5 +148,5 @@ def test_a_dialect_overrides_statements_by_name(tmp_path: Path) -> None:
     assert catalogue.load(["core"], other, tmp_path)["x"].params == ("a",)
     written(tmp_path, "statements_other", "-- name: y\n-- Three.\nselect 1;\n")
 
-    with pytest.raises(ValueError, match=r"for other override or lock unknown statements: \['y'\]"):
+    with pytest.raises(ValueError, match=r"for other refer to unknown statements: \['y'\]"):
         catalogue.load(["core"], other, tmp_path)

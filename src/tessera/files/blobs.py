@@ -36,8 +36,8 @@ class StagedBlob(Struct, frozen=True):
 class BlobStatus(Struct, frozen=True):
     """The result of checking whether a blob is already stored.
 
-    If the blob is intact, `size` is set. If the blob no longer matches its hash, `damaged` is the id of the
-    upload that holds the damaged chunks.
+    `size` is set if the blob is stored and intact. `damaged` is set if the stored bytes no longer match the
+    hash. It is the id under which those bytes were uploaded.
     """
 
     size: int | None = None

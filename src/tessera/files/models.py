@@ -17,8 +17,8 @@ OCTETS = names.OCTETS
 class PutBlob(Model, frozen=True):
     """A request to store a blob. The content is sent separately.
 
-    An import sets `for_object` when the blob holds an object's content. The retention policy then deletes the
-    blob once no version of any object uses it.
+    When an exported store is imported, `for_object` is set if the blob is the content of a file in a bucket
+    (an object). Such a blob is deleted by the retention policy once no object uses it.
     """
 
     for_object: bool = False

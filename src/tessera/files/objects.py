@@ -41,7 +41,7 @@ from tessera.storage.port import Transaction
 
 
 class StagedVersion(Struct, frozen=True):
-    """A request to make a finished upload the new version of an object."""
+    """A request to save uploaded content as a new version of an object."""
 
     object: PutObject
     staged: Staged
@@ -82,7 +82,10 @@ def check_put(tx: Transaction, runtime: Runtime, caller: Caller, request: PutObj
 
 
 def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: StagedVersion) -> ObjectMeta:
-    """Atomically make a finished upload the object's next version, if the expected version matches."""
+    """Atomically save uploaded content as a new version of an object.
+
+    Raises `VersionConflict` if the object's current version is not the request's `expected_version`.
+    """
     grants.require_store_scope(caller)
     put, staged = request.object, request.staged
     bucket = require_bucket(tx, put.bucket)

@@ -76,8 +76,7 @@ def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str
 class Upload:
     """An upload in progress, with its chunk count, size and running hash.
 
-    `stage_step` takes a chunk and returns the write transaction that checks the caller's permission and
-    stores the chunk.
+    `stage_step` is called with each chunk. It returns the database step that stores the chunk.
     """
 
     def __init__(self, stage_step: Callable[[blobs.Chunk], VerbStep]) -> None:

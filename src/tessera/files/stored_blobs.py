@@ -1,8 +1,8 @@
 """Helpers for verifying, publishing and cleaning up blobs within a transaction.
 
-A blob's content is stored as the chunks of one upload. Chunks never change once they are written. A
-background cleanup (`sweep`) deletes the chunks of expired uploads that are listed in the `uploads` table.
-Publishing removes the upload from that table, so the cleanup can never delete a blob's chunks.
+A blob's content is uploaded in chunks, which never change. An unfinished upload is listed in the `uploads`
+table. If it expires there, a background cleanup (`sweep`) deletes its chunks. Publishing turns a finished
+upload into a readable blob and removes it from that table, so its chunks are kept.
 
 See docs/decisions/files-and-search.md#uploads-are-staged-in-chunks.
 """
@@ -28,10 +28,11 @@ log = logger("tessera.blobs")
 
 
 class Staged(Struct, frozen=True):
-    """A finished upload that is stored in chunks but is not yet visible to readers.
+    """Content that has been uploaded in chunks but is not yet visible to readers.
 
-    `upload` is None if the content is empty or was already stored. If the store has a corrupt copy of the
-    content, `damaged` is that copy's upload id. Publishing the new upload replaces the corrupt copy.
+    Attributes:
+        upload: The id of the new chunks. None if the content is empty or was already stored.
+        damaged: The id of a corrupt copy of the same content, which the new chunks will replace.
     """
 
     sha256: str
@@ -112,7 +113,7 @@ def prepare(tx: Transaction, staged: Staged) -> Publication:
 
 
 def require_complete(tx: Transaction, staged: Staged) -> None:
-    """Raise `Unavailable` if the cleanup has deleted any chunk of the staged upload."""
+    """Raise `Unavailable` if the upload has expired and some of its chunks have been deleted."""
     if staged.upload is not None:
         upload: UploadRow | None = tx.one("upload_named", upload=staged.upload)
         if upload is None or (upload.chunks, upload.size) != (staged.chunks, staged.size):
@@ -127,8 +128,8 @@ def chunks_in(size: int) -> int:
 def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_alone: bool) -> None:
     """Turn uploaded chunks into a blob that readers can see.
 
-    `stands_alone` is True if the caller stores a plain blob. It is False if the blob holds an object's
-    content.
+    If `stands_alone` is False, the blob only backs a file in a bucket, and may be deleted once no file uses
+    it.
 
     If an intact copy already exists, the upload is marked as expired, and `sweep` deletes it later. If the
     existing copy is damaged, the upload replaces it, and `sweep` deletes the damaged chunks instead.
@@ -157,10 +158,9 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
 
 
 def sweep(tx: Transaction, runtime: Runtime) -> int:
-    """Delete a few chunks of an expired upload.
+    """Delete a few chunks of an expired upload, as part of background maintenance.
 
-    This is a background maintenance step, and must return the number of tasks that it handled. It handles no
-    tasks, so it always returns 0.
+    Always returns 0, the number of tasks processed.
     """
     upload: UploadRow | None = tx.one("upload_left_behind", now=tx.now)
     if upload is None:

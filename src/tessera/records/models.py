@@ -102,7 +102,7 @@ class PublishFeed(Model, frozen=True):
 
 
 class Published(Answer, frozen=True):
-    """The cursor assigned to a newly published feed item."""
+    """The response to appending an item to a feed. `cursor` is the new item's position in the feed."""
 
     feed: str
     cursor: int

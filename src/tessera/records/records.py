@@ -115,10 +115,7 @@ def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
 def _prepare(
     tx: Transaction, caller: Caller, request: PutRecord | PutRecords, heads: Heads
 ) -> list[RecordRow]:
-    """Validate one caller's writes and return the rows to insert.
-
-    `heads` tracks each record's latest version number, and is updated only if every write is valid.
-    """
+    """Validate the record writes in `request` and return the rows to insert."""
     grants.require_store_scope(caller)
     rows = []
     staged: dict[versions.Name, int] = {}  # merged into `heads` after every write has passed

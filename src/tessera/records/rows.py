@@ -24,7 +24,7 @@ class RecordHeadRow(Row, frozen=True):
 
 
 class FeedRow(Row, frozen=True):
-    """A feed and the cursor of its latest item."""
+    """A feed (an append-only stream of JSON documents). `head` is the position of its latest item."""
 
     feed: int
     name: str

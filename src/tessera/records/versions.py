@@ -2,8 +2,8 @@
 
 A batch can write a key twice if the second write expects the first write's version.
 
-Some record stores are reserved, so that clients cannot forge Tessera's own records: `negative.knowledge`,
-which holds tombstones (records of dead tasks), and every store named `tessera.*` except `tessera.reflexes`.
+Records are grouped in named record stores. Clients cannot write to the stores in which Tessera keeps its own
+records; `reject_reserved_store` enforces this.
 """
 
 from __future__ import annotations
@@ -24,9 +24,11 @@ Name = tuple[str, str]  # a record's store and key
 
 
 class Heads:
-    """The latest version number of each record in a batch, keyed by record store and key.
+    """The latest version number of each record that a batch writes.
 
-    `read` holds the numbers as read from the database. `now` also reflects the batch's pending writes.
+    Attributes:
+        read: The version numbers in the database before the batch.
+        now: The version numbers after the writes that have been validated so far.
     """
 
     def __init__(self, tx: Transaction, names: Sequence[Name]) -> None:
@@ -41,7 +43,7 @@ def reject_reserved_store(store: str) -> None:
 
 
 def write(tx: Transaction, calls: Sequence[Sequence[RecordRow]], heads: Heads) -> None:
-    """Insert the record versions from several calls, in order.
+    """Insert new record versions, in order. `calls` holds one list of rows per write request.
 
     Then update the search index and each record's latest version number.
     """

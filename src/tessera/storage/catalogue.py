@@ -1,7 +1,7 @@
 """Loads named SQL statements from each feature's .sql files.
 
-A feature keeps its statements in `statements.sql` and their row types in `rows.py`. Each statement is
-preceded by a comment and, above that, by these headers:
+A feature keeps its statements in `statements.sql` and their row types in `rows.py`. Each entry has these
+headers, then a descriptive comment, then the SQL:
 
 - `-- name: x` names the statement.
 - `-- row: XRow` gives the row type, if the statement returns rows.
@@ -16,9 +16,9 @@ reads them. It has the same name as the query that reads those rows.
 An override marked `-- rows: as arrays` writes many rows at once. It has the same parameters as the original,
 but each parameter is an array of column values.
 
-In a multi-row write, the table name `given_rows` is a placeholder for the input rows. For D1, it is replaced
-with `json_each(?)`. SQLite runs the statement once per row and needs no such table, so the text `given_rows j
-cross join` is removed.
+A statement that writes many rows can select its input from a placeholder table, `given_rows`. On D1, that
+table becomes a JSON array parameter. On SQLite, the table is dropped from the SQL and the statement runs once
+per row.
 
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """
@@ -153,7 +153,7 @@ class Statements(Mapping[str, Statement]):
         lock = _statement(f"{name}, locked", self._locks[name], self._dialect)
         if unknown := set(lock.params) - set(statement.params):
             raise ValueError(
-                f"the lock for {name} uses parameters that the statement lacks: {sorted(unknown)}"
+                f"the row-locking SQL for {name} uses parameters that the statement lacks: {sorted(unknown)}"
             )
         return replace(statement, locks=lock)
 
@@ -161,9 +161,10 @@ class Statements(Mapping[str, Statement]):
 def load(
     features: Sequence[str] = FEATURES, dialect: Dialect = SQLITE, package: Path = PACKAGE
 ) -> Mapping[str, Statement]:
-    """Return the SQL statements of `features`, keyed by statement name.
+    """Load the SQL statements of the packages named in `features`, keyed by statement name.
 
-    Raises `ValueError` if a name is defined twice, or if an override or lock refers to an unknown statement.
+    Raises `ValueError` if a name is defined twice, or if a dialect's own .sql file uses a name that no
+    `statements.sql` defines.
     """
     blocks = original = _blocks(features, package, "statements")
     locks: dict[str, Block] = {}
@@ -172,7 +173,7 @@ def load(
         locks = _blocks(features, package, f"locks_{dialect.name}")
         if unknown := (replacements.keys() | locks.keys()) - blocks.keys():
             raise ValueError(
-                f"the .sql files for {dialect.name} override or lock unknown statements: {sorted(unknown)}"
+                f"the .sql files for {dialect.name} refer to unknown statements: {sorted(unknown)}"
             )
         blocks = original | replacements
     return Statements(blocks, original, locks, dialect)
@@ -180,7 +181,7 @@ def load(
 
 @cache
 def stores() -> Mapping[str, Statement]:
-    """Return all of Tessera's SQL statements for SQLite, keyed by name. Loaded once per process."""
+    """Return the SQL statements that a SQLite store runs, keyed by name. Loaded once per process."""
     return load()
 
 

@@ -66,11 +66,10 @@ def trouble(path: str, index: int) -> str | None:
 
 
 def unwritable_reason(path: str) -> str | None:
-    """Return the reason why this user cannot write a store's files, or None.
+    """Return the reason why this user cannot write a store's files, or None if they are writable.
 
-    The check opens and closes one of the files. Closing the database file would drop all of this process's
-    locks on it. So the check uses the -wal or -shm file if there is one. If there is neither, no connection
-    is open, and the database file is safe to use.
+    The check opens the -wal or -shm file if there is one. It avoids the database file, because closing that
+    file would release the locks of this process's open connections.
     """
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):

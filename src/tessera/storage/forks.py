@@ -29,7 +29,7 @@ _FORBIDDEN = (
 
 
 class ForkHooks(Protocol):
-    """The hooks that an engine provides for `fork()`."""
+    """The methods that a storage engine provides to stay safe across `fork()`."""
 
     def before_fork(self) -> None:
         """Pause the engine before the fork."""
@@ -38,7 +38,7 @@ class ForkHooks(Protocol):
         """Resume the engine in the parent."""
 
     def after_fork_in_child(self) -> None:
-        """Disable the engine in the child."""
+        """Disable the child's copy of the storage engine, whose connections belong to the parent."""
 
 
 _open: weakref.WeakSet[ForkHooks] = weakref.WeakSet()
@@ -53,15 +53,17 @@ def register_fork_hooks(engine: ForkHooks) -> None:
 
 
 def abandon(connection: apsw.Connection) -> None:
-    """In a forked child, close a connection that was idle during the fork, without running a checkpoint."""
+    """In a forked child, close an idle inherited connection without checkpointing SQLite's WAL."""
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
     connection.close(True)
 
 
 def forbid_reopen(path: str, *connections: object) -> None:
-    """In a forked child, keep inherited connections open forever and forbid reopening the store at `path`.
+    """In a forked child, mark the store at `path` as unusable, and never close `connections`.
 
-    Closing a connection that another thread was using during the fork would harm the parent.
+    Use this if another thread was using the connections during the fork. Closing them would harm the parent.
+    While they stay open, SQLite wrongly assumes that the child holds the parent's file locks, so reopening
+    the store is unsafe too.
     """
     keep_alive(*connections)
     if (file := identity(path)) is not None:
@@ -77,7 +79,7 @@ def keep_alive(*objects: object) -> None:
 
 
 def check_not_forbidden(path: str) -> None:
-    """Raise `Unavailable` if this process has called `forbid_reopen` for the file."""
+    """Raise `Unavailable` if this process was forked while its parent was busy using the store at `path`."""
     if _forbidden and identity(path) in _forbidden:
         raise Unavailable(_FORBIDDEN, definite=True)
 

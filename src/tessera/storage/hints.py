@@ -41,10 +41,10 @@ class ColumnOf(NamedTuple):
 
 
 class Planner(Protocol):
-    """The engine methods that a prefetch function may call. They never contact the database."""
+    """The engine's helpers for code that predicts an operation's queries. They never contact the database."""
 
     def read(self, name: str, /, **params: object) -> Read:
-        """Return a `Read` (a statement name with positional values) for the given named parameters."""
+        """Describe the query `name` with these `params` as a `Read`, without running it."""
 
     def recall(self, name: str, /, **params: object) -> Any:
         """Look up the result of query `name` in the engine's local cache. Return the row, or None."""
@@ -64,9 +64,10 @@ Calls = Sequence[tuple[Any, Any]]  # the (caller, request) pairs of one operatio
 
 
 class Hints(Struct, frozen=True):
-    """The rows that a database engine should lock and prefetch before it runs a package's operations.
+    """Rules that tell the PostgreSQL or D1 engine which rows to lock and prefetch for an operation.
 
-    A wrong prefetch wastes a read but never changes a result.
+    Subpackages such as `tessera.queue` each declare the rules for their own operations. A wrong prefetch
+    wastes a read but never changes a result.
     """
 
     # Functions that predict an operation's reads from its name and calls.
@@ -108,7 +109,7 @@ class Hints(Struct, frozen=True):
                 yield from predict(planner, name_of(operation), calls)
 
     def reads_of_jobs(self, planner: Planner, jobs: list[Job]) -> Iterator[Read]:
-        """Yield the predicted reads of all jobs in a transaction."""
+        """Yield the queries that the operations in `jobs` are likely to make, so they can be prefetched."""
         for _, group in grouped(jobs):
             yield from self.reads_of(planner, group[0].verb, (job.args for job in group))
 

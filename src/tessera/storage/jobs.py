@@ -20,9 +20,9 @@ AGAIN = object()  # an outcome: commit the processed overdue work, then retry in
 
 
 class Backlog:
-    """The timed changes, such as lease expiries, to apply before an operation is retried.
+    """The remaining work, such as expiring leases, that must be done before an operation can run.
 
-    Applying them can take several transactions. This object holds the remaining steps in between.
+    The work can take several transactions, so it is kept on the operation's `Job` until it is finished.
     """
 
     __slots__ = ("passed_over", "steps")
@@ -95,11 +95,11 @@ def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:
 
 
 def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any]) -> None:
-    """Call `run(job, verb, args)` for each job in turn, and store the result as the job's outcome.
+    """Run each job with `run(job, verb, args)`, and store the result as the job's outcome.
 
-    Some operations have a batch version (`for_many`). Several jobs of such an operation share one call:
-    `run(first_job, batch_version, (args_of_all_jobs,))`. That call returns a list with one outcome per job,
-    or one outcome for all of them.
+    If several jobs are for the same operation and it has a batch version (`verb.for_many`), `run` is called
+    just once for them, with a list of their arguments. It must return a list of outcomes, or one outcome for
+    all.
     """
     if len(jobs) == 1:
         (job,) = jobs
@@ -116,11 +116,10 @@ def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any
 
 
 def grouped(jobs: list[Job]) -> list[tuple[Verb, list[Job]]]:
-    """Group the jobs that can run as one call, and return `(operation, jobs)` pairs.
+    """Group queued operations for batching, and return `(function to call, jobs)` pairs.
 
-    If an operation has a batch version (`for_many`), all its jobs form one group. Every other job gets a
-    group of its own. Grouping changes the order of the jobs. That is safe, because the jobs were submitted
-    concurrently.
+    Jobs for the same operation form one group if it has a batch version (`for_many`). Every other job gets a
+    group of its own. Reordering is safe, because the jobs were submitted concurrently.
     """
     if len(jobs) == 1:
         return [(jobs[0].verb, jobs)]

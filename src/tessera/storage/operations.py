@@ -17,21 +17,21 @@ from tessera.storage.port import Engine, Verb
 
 
 class VerbStep(Struct, frozen=True):
-    """A step that runs an operation in a transaction and waits until its result is durable."""
+    """Yielded by a multi-step operation to run `verb` in a write transaction and get its result."""
 
     verb: Verb
     ask: Any
 
 
 class ReadStep(Struct, frozen=True):
-    """A step that runs a read-only operation."""
+    """Yielded by a multi-step operation to run the read-only function `verb` and get its result."""
 
     verb: Verb
     ask: Any
 
 
 class Work(Struct, frozen=True):
-    """A step that runs a blocking or CPU-heavy function, off the event loop if there is one.
+    """Yielded by a multi-step operation to run a blocking or CPU-heavy function off the event loop.
 
     Set `outside` if the function calls an external service. It then runs in a separate thread pool, so that
     slow calls do not delay queries.
@@ -42,11 +42,11 @@ class Work(Struct, frozen=True):
 
 
 class TakeBytes(Struct, frozen=True):
-    """A step that reads the next chunk of the request body. An empty chunk marks the end."""
+    """Yielded by an upload to get the next chunk of the request body. An empty chunk marks the end."""
 
 
 class PauseStep(Struct, frozen=True):
-    """A step that sleeps for `seconds`."""
+    """Yielded by a multi-step operation to sleep for `seconds`."""
 
     seconds: float
 

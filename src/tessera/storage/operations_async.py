@@ -23,8 +23,8 @@ async def run_steps_async(
 ) -> Answer:
     """Run a multi-step operation on an event loop and return its result.
 
-    `take` reads the next chunk of the request body. If the asyncio task is cancelled, any data that the
-    operation has staged is removed later by periodic cleanup.
+    For an upload, `take` returns the next chunk of the content. If an upload is cancelled, periodic cleanup
+    later deletes the chunks that it has stored.
     """
 
     def outcome(step: Step) -> Awaitable[Any]:

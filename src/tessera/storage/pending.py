@@ -18,7 +18,7 @@ EVENT_FIELDS = ("at", "type", "queue", "task_id", "worker", "fencing_token", "ke
 
 
 class Pending:
-    """The buffered side effects of a writer's current transaction."""
+    """What a transaction defers until its commit: events, changes to task counts, and callbacks."""
 
     __slots__ = ("_due", "after", "counts", "events", "ready")
 
@@ -38,10 +38,7 @@ class Pending:
         self.after.clear()
 
     def committed(self) -> None:
-        """Clear the buffers after a commit, and set the after-commit callbacks aside for `take_callbacks`.
-
-        The callbacks are kept even if a later transaction fails.
-        """
+        """Clear the buffers after a commit, keeping the after-commit callbacks until they can be run."""
         self._due += self.after
         self.clear()
 
@@ -64,7 +61,7 @@ class Pending:
 
 
 class PendingTransaction(ABC):
-    """A base class for transactions. Its methods buffer side effects in a `Pending` object."""
+    """A base class for transactions. It buffers events, task counts and callbacks until the commit."""
 
     __slots__ = ("_after", "_counts", "_events", "_ready", "overdue_processed", "passed_over", "wrote")
 
@@ -118,25 +115,18 @@ class PendingTransaction(ABC):
 
 
 class RemoteTransaction(PendingTransaction):
-    """A transaction on PostgreSQL or D1.
+    """The base class for transactions on PostgreSQL and D1.
 
-    The SQLite engine caches each queue's next deadline, such as a lease expiry. These engines cannot, because
-    other nodes may change the deadline.
+    It does not cache deadlines such as lease expiries, because other nodes may change them.
     """
 
     __slots__ = ()
 
     def alarm(self, queue: int, at: int) -> None:
-        """Ignore the report that `queue` has a deadline at time `at`.
-
-        Only the SQLite engine tracks deadlines in memory. Remote engines query the database instead.
-        """
+        """Do nothing. Only the SQLite engine keeps track of each queue's next deadline in memory."""
 
     nothing_due_before = alarm
 
     def quiet(self, queue: int) -> bool:
-        """Return True if this operation need not check `queue` for expired leases and due retries.
-
-        On remote engines, that is only the case after `skip_overdue(queue)`.
-        """
+        """Return True if this operation has chosen to skip `queue`'s expired leases and due retries."""
         return queue in self.passed_over

@@ -60,7 +60,7 @@ class Transaction(Protocol):
         """
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
-        """Run a write statement once for each of `rows`, allowing executions that change nothing."""
+        """Run a write statement once for each of `rows`. Unlike in `save_all`, changing no row is allowed."""
 
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         """Update the queue's task counts after tasks have moved from `old_state` to `new_state`.
@@ -85,9 +85,9 @@ class Transaction(Protocol):
         """Record that the queue has timed work, such as a lease expiry, that becomes due at time `at`."""
 
     def quiet(self, queue: int) -> bool:
-        """Return True if `queue` need not be checked for expired leases, due retries and the like.
+        """Return True if the caller can skip checking `queue` for expired leases and due retries.
 
-        Either nothing is known to be due, or `skip_overdue(queue)` was called.
+        That is so if the engine knows that nothing is due yet, or if `skip_overdue(queue)` was called.
         """
 
     def skip_overdue(self, queue: int) -> None:
@@ -99,8 +99,7 @@ class Transaction(Protocol):
     def nothing_due_before(self, queue: int, at: int) -> None:
         """Record that `queue` has no lease expiry or other deadline before time `at`.
 
-        The engine may cache this to skip checks until then. Calling `alarm` with an earlier deadline
-        overrides it.
+        The engine may skip checking the queue until then, unless an earlier deadline is added.
         """
 
     def ready(self, queue: int) -> None:
@@ -112,13 +111,11 @@ class Transaction(Protocol):
     def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> Any:
         """Try to run `step` as a second operation in this transaction, and return its result.
 
-        `step` sees the current operation's writes. It must read before it writes, and must not raise
-        `Overdue` or a `TesseraError`.
+        Returns None, with nothing written by `step`, if the engine cannot run it.
 
-        If the engine cannot run `step` in this transaction, this returns None and `step` writes nothing.
-
-        Set `exclusive` if `step` takes locks in an order that could deadlock with concurrent writers. It then
-        runs only on an engine with a single writer (SQLite).
+        Args:
+            step: Sees the current operation's writes. It must read before it writes, and must not raise.
+            exclusive: Run `step` only on SQLite. Set this if it could deadlock with concurrent writers.
         """
 
     def after_commit(self, callback: Callable[[], None]) -> None:
@@ -160,10 +157,10 @@ class Engine(Protocol):
 
 
 class LoopWrites(Protocol):
-    """Runs write operations from the application's own event loop.
+    """Lets async application code run write operations on a store from its own event loop.
 
-    Application code may block that loop at any time, so the engine must not rely on the loop to release
-    locks.
+    Application code may block that loop at any time, so an implementation must never need the loop to release
+    a database lock.
     """
 
     def submit(self, verb: Verb, *args: Any) -> Awaitable[Any]:
@@ -172,13 +169,15 @@ class LoopWrites(Protocol):
     def forget_changes(self) -> None:
         """Discard pending commit notifications, so that `changed()` waits for a new commit.
 
-        Call this before each claim, because the claim already sees all earlier commits.
+        Call this just before trying to claim a task. If no task is found, only a later commit can change
+        that.
         """
 
     async def changed(self, queues: Collection[str]) -> None:
         """Wait until a commit by any process may have made a task ready in one of the queues.
 
-        This is only a hint: it can return without a new task, and it misses the end of a task's delay.
+        This is only a hint. It can return although no task is ready, and it does not return when a delayed
+        task becomes due.
         """
 
     def close(self) -> None:
@@ -187,7 +186,7 @@ class LoopWrites(Protocol):
 
 @runtime_checkable
 class LoopCapable(Protocol):
-    """An `Engine` that an event loop can share with threads."""
+    """A storage engine that async code can use too, through `on_loop`."""
 
     def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
         """Return an async interface for `loop` that shares this engine's connections.
@@ -234,10 +233,10 @@ class AsyncEngine(Protocol):
         """Register a callback to run on the loop after each commit that changed something."""
 
     def commit_mark(self) -> object:
-        """Return a value for cheaply detecting commits by other processes, without a query.
+        """Return a cheap marker for detecting commits by other processes without a query.
 
-        `watch` can miss such commits. If the value is unchanged since the last call, none was missed. Returns
-        None if the engine cannot tell, in which case the caller must query the store.
+        If the marker has not changed, there is no commit that the caller has not been notified of. None means
+        that the engine cannot tell, so the caller must query the store.
         """
 
     def close(self) -> None:
@@ -247,14 +246,11 @@ class AsyncEngine(Protocol):
 class Overdue(Exception):
     """Tells the engine to apply timed changes that are due, and then retry the current operation.
 
-    For example, a claim raises this to expire old leases before it picks a task. An operation may raise it
-    only before its first write.
+    For example, a claim raises this to expire old leases before it picks a task. The changes are kept even if
+    the claim is then rejected. An operation may raise this only before its first write.
 
-    Each argument is a function that does one step of the work. The engine calls them in order, separately
-    from the operation. So a lease stays expired even if the claim is then rejected.
-
-    A step must cope with having nothing left to do. After a rollback, the engine may skip the remaining
-    steps.
+    Each argument is a function that applies some of the changes. The engine calls them in order, but may skip
+    the remaining ones after a rollback. Each function must cope with having nothing left to do.
     """
 
     def __init__(self, settle: OverdueStep, *more: OverdueStep) -> None:

@@ -11,8 +11,8 @@ from tessera.core.runtime import Runtime
 class Clock:
     """A thread-safe clock that follows the database's clock but never goes backwards.
 
-    If the database's clock steps back slightly, this clock pauses until it has caught up. After a large step
-    back, such as a failover, this clock keeps running from its last value instead.
+    If the database's clock steps back slightly, this clock stands still until the database catches up. After
+    a large step back, as in a failover, this clock keeps running from its last value instead.
 
     It never returns a time before the latest timestamp in the store.
     """
@@ -25,9 +25,10 @@ class Clock:
         self.scripted = runtime.now_us if runtime.scripted else _never
 
     def instant(self, reading: int, seen: int) -> int:
-        """Return a transaction's timestamp.
+        """Advance the clock and return the timestamp for a new transaction.
 
-        `reading` is the time on the database's clock, and `seen` is the latest timestamp in the store.
+        The result is never earlier than `reading` (the database's clock), `seen` (the latest timestamp in the
+        store) or the previous result.
         """
         with self._lock:
             elapsed = self._elapsed_us()

@@ -66,7 +66,7 @@ class _BaseEngine:
         """Do nothing: the child never uses the inherited connections."""
 
     def after_fork_in_parent(self) -> None:
-        """Do nothing: the engine was not paused."""
+        """Do nothing: a fork does not affect the parent's connections."""
 
     def after_fork_in_child(self) -> None:
         """Disable the engine in the child, without closing the parent's connections."""
@@ -77,7 +77,7 @@ class _BaseEngine:
 
 
 class RemoteEngine(_BaseEngine):
-    """An `Engine` for a remote database. Safe to use from any thread."""
+    """Runs operations on a store in PostgreSQL or D1. Safe to use from any thread."""
 
     def __init__(self, backend: Backend, *, notifies: bool = False) -> None:
         """Wrap `backend`. Set `notifies` if its database pushes commit notifications (PostgreSQL)."""
@@ -175,7 +175,7 @@ class RemoteLoopWrites:
 
 
 class RemoteLoopEngine(_BaseEngine):
-    """An `AsyncEngine` for a remote database. Call its methods only from the loop's thread."""
+    """Runs operations on a store in PostgreSQL or D1. Call its methods only from the loop's thread."""
 
     def __init__(
         self, backend: Callable[[Deliver], Backend], meter: EngineMetrics, loop: asyncio.AbstractEventLoop
@@ -220,9 +220,9 @@ class RemoteLoopEngine(_BaseEngine):
         self._backend.listen(on_loop)
 
     def commit_mark(self) -> object:
-        """Return None, because this engine needs a query to detect other processes' commits.
+        """Return None, which tells the caller to query the store to detect other processes' commits.
 
-        Notifications are not enough, since some commits do not send one.
+        This engine has no cheaper way to detect them, because some commits send no notification.
         """
         return None
 

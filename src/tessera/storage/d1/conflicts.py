@@ -30,7 +30,7 @@ class Conflicts:
 
     @property
     def are_futile(self) -> bool:
-        """True if attempts keep failing although no other writer is active."""
+        """True if the transaction keeps being aborted although no other writer is active."""
         return self._unexplained >= LOST_RACES_MAX
 
     def error(self) -> TesseraError:

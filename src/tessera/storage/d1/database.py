@@ -92,7 +92,7 @@ class Database:
         return answer
 
     def remember(self, statement: Prepared, values: tuple[object, ...], rows: list[Any]) -> None:
-        """Cache queue names and rarely changing rows from a statement's result."""
+        """Update the cache from a query's result. Only queue names and rows that rarely change are kept."""
         if statement.row is self.prepared["queue_numbered"].row:
             self._names |= {row.queue: row.name for row in rows}
         if statement.is_cacheable and rows:
@@ -101,7 +101,7 @@ class Database:
             self._remembered[statement.name, values] = rows[0]
 
     def read(self, name: str, /, **params: object) -> Read:
-        """Return a `Read` (a statement name with positional values) for the given named parameters."""
+        """Describe the query `name` with these `params` as a `Read`, without running it."""
         return Read(name, self.prepared[name].bind(params))
 
     def recall(self, name: str, /, **params: object) -> Any:

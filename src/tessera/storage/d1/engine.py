@@ -1,4 +1,7 @@
-"""The D1 engines: one for threads (library, CLI) and one for an event loop (service)."""
+"""Storage engines for Cloudflare's D1 database.
+
+`D1Engine` serves threads (the library and CLI). `D1LoopEngine` serves an event loop (the service).
+"""
 
 from __future__ import annotations
 
@@ -99,7 +102,7 @@ class _Backend:
 
 
 class D1Engine(RemoteEngine):
-    """The D1 engine for threads."""
+    """The storage engine for Cloudflare's D1 database, for callers in threads."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._database = opened(url, runtime)
@@ -112,7 +115,10 @@ class D1Engine(RemoteEngine):
 
 
 class D1LoopEngine(RemoteLoopEngine):
-    """The D1 engine for an event loop. Raises `StoreStarting` if the network is not up yet."""
+    """The storage engine for Cloudflare's D1 database, for callers on an asyncio event loop.
+
+    The constructor raises `StoreStarting` if the database is not reachable yet.
+    """
 
     def __init__(self, url: str, runtime: Runtime, loop: asyncio.AbstractEventLoop) -> None:
         try:

@@ -1,7 +1,7 @@
 """Guards: statements that abort a batch if rows changed after they were read, or if a result is too large.
 
-A D1 batch has no conditional statements. A guard therefore aborts the batch by raising an SQL error, whose
-message names the failed condition.
+Cloudflare's D1 database runs a batch of SQL statements as one transaction, with no way to branch. A guard
+therefore aborts the batch by raising an SQL error, whose message names the failed condition.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Return True if many executions of this query can be checked for changes in one SQL condition.
+    """Return True if one SQL condition can recheck this query's results for many sets of parameters.
 
     That is not possible if the query's `limit` or `offset` is a parameter.
     """

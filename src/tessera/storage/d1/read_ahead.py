@@ -41,7 +41,7 @@ class ReadAhead:
         self._lists[name] += rows
 
     def note_read(self, read: Read) -> None:
-        """Record a read that an operation made."""
+        """Remember `read`, so that its statement's next use reveals which parameters vary in a loop."""
         self._previous[read.name] = read
 
     def likely_after(self, read: Read, params: Sequence[str], known: Container[Read]) -> list[Read]:
@@ -66,7 +66,11 @@ class ReadAhead:
         self._window[name] //= 2
 
     def _loops(self, read: Read, params: Sequence[str]) -> Iterator[Iterator[Read]]:
-        """Guess which list the operation is looping over. Yield the predicted reads for each guess."""
+        """Yield alternative predictions of the queries that will follow `read`.
+
+        Each prediction assumes that the caller is looping over one known list, such as the task ids in its
+        request or the rows of an earlier result.
+        """
         self._note_requests()
         self._requests = ()
         previous = self._previous.get(read.name)
@@ -92,10 +96,9 @@ class ReadAhead:
                     yield _reads_after(read, varying, list(zip(*chosen, strict=True)))
 
     def _note_requests(self) -> None:
-        """Collect the lists in the operation's requests, as candidates for predicting its next reads.
+        """Record the lists in the requests, such as `task_ids`, that an operation might loop over.
 
-        Structs are grouped into lists by their type. Integers and strings are grouped by the name of the list
-        field that holds them, such as `task_ids`. The traversal is iterative and visits each struct once,
+        All structs of one type also count as a list. The traversal is iterative and visits each struct once,
         because requests can be deeply nested or cyclic.
         """
         pending: list[tuple[str, object]] = [("", self._requests)]
@@ -126,7 +129,10 @@ class _Items:
             )
 
     def columns_with(self, values: Sequence[object], name: str | None) -> list[Sequence[object]]:
-        """Return the columns that contain all of `values`. If `name` is given, check only that column."""
+        """Return this list's columns (one per struct field) in which all of `values` occur.
+
+        If `name` is given, only that field is considered.
+        """
         return [
             column
             for field, column in self._columns.items()
@@ -141,10 +147,10 @@ def _item(value: object) -> object:
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
-    """Yield the queries that a loop over `items` would make, using `read` as the template.
+    """Yield one copy of the query `read` per item, with the item's values as parameters.
 
-    In each query, an item's values replace the parameters at the positions in `varying`. The first query is
-    for the item that `read` itself uses. Yields nothing if `read` uses none of the items.
+    `varying` holds the positions of the parameters to replace. For example, if `read` fetches task 8 and the
+    items are 7, 8 and 9, the copies fetch tasks 8, 9 and 7. Yields nothing if `read` matches no item.
     """
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:

@@ -43,10 +43,13 @@ def run_query(database: Database, query: Verb, *args: Any) -> Any:
                 raise error
             return found
         earlier = reads
-    raise Unavailable("the rows kept changing while they were read; try again", definite=True)
+    raise Unavailable("concurrent writes kept changing the data being read; try again", definite=True)
 
 
 def run_large_query(database: Database, query: Verb, *args: Any) -> Any:
-    """Run a large query without caching its rows. The caller must block writes with `store_locks.held()`."""
+    """Run a large query without caching its rows.
+
+    Call this inside `store_locks.held()`. Otherwise concurrent writes could make the result inconsistent.
+    """
     reads = Reads(database, keep=False)
     return query(D1Snapshot(reads), database.runtime, *args)

@@ -51,7 +51,10 @@ class Reads:
 
     @property
     def now(self) -> int:
-        """The timestamp of the first round trip to D1. Makes a round trip if there has been none yet."""
+        """The time that the current operation treats as now, in microseconds.
+
+        It is fixed by the operation's first request to D1. Sends a request if there has been none yet.
+        """
         if not self._now:
             self._request([])
         return self._now
@@ -67,7 +70,7 @@ class Reads:
         return [read for read in self.used if read.name not in _IMMUTABLE]
 
     def read(self, name: str, params: dict[str, object]) -> Read:
-        """Return a `Read` (a statement name with positional values) for the given named parameters."""
+        """Describe the query `name` with these `params` as a `Read`, without running it."""
         return Read(name, self._database.prepared[name].bind(params))
 
     def params(self, name: str) -> tuple[str, ...]:
@@ -98,12 +101,10 @@ class Reads:
                 self._request(wanted)
 
     def repeat(self, earlier: Reads, guessed: Iterable[Read]) -> None:
-        """Prefetch everything that the `earlier` attempt read, so that the retry needs only one round trip.
+        """Prepare a retry by prefetching `guessed` and every query that the `earlier` attempt made.
 
-        With two round trips, another write could come between them and make the retry fail too.
-
-        Some reads take the current time as a parameter. For those reads, the retry uses the time of the
-        earlier attempt. Otherwise they would not match the prefetched reads.
+        Fetching them in one round trip gives the retry a consistent snapshot. Queries that take the current
+        time keep the earlier attempt's time, so that they can use the prefetched rows.
         """
         self._earlier = earlier
         self.prefetch([*guessed, *earlier.used_reads])
@@ -125,15 +126,15 @@ class Reads:
         return guards.unchanged({read: self.used[read] for read in reads if read in self.used})
 
     def raise_failure(self) -> None:
-        """Re-raise the error of a failed round trip, in case the operation caught it."""
+        """Re-raise the error if an earlier request to D1 failed, so that it cannot be swallowed."""
         if self._failure is not None:
             raise self._failure
 
     def _earlier_equivalent(self, read: Read) -> Read:
-        """Find the same read in the previous attempt and return it. If there is none, return `read`.
+        """During a retry, return the previous attempt's version of the query `read`.
 
-        The parameters must be equal, except that timestamps differ by the time between the attempts. For
-        example, if this attempt began 5 ms later, the timestamp T + 5 ms matches the earlier T.
+        Two queries match even if a time parameter has advanced with the clock. Returns `read` itself if there
+        is no match.
         """
         if self._earlier is None or not self._now:
             return read
@@ -242,10 +243,10 @@ class Reads:
         return Part(f"(select {value} from ({text}) limit 1)", self._values(of.read))
 
     def _known(self, read: Read, found: dict[Read, list[Any]]) -> Read | None:
-        """Return a copy of `read` with its `ColumnOf` placeholders filled in.
+        """Return a copy of `read` with its placeholder parameters replaced by actual values.
 
-        Each placeholder takes its value from the result of another read. Return None if that read found no
-        row.
+        A `ColumnOf` placeholder stands for a value in another query's result. Returns None if that result is
+        empty.
         """
         values: list[object] = []
         for value in read.values:

@@ -208,11 +208,11 @@ class Prepared:
         return f"(select total({self.row_size}) from ({self.text}))"
 
     def is_now(self, limit: int = -1, offset: int = 0) -> str:
-        """Return an SQL expression that reruns this query and turns its rows into one string.
+        """Return an SQL expression that summarises this query's current result as one string.
 
-        Comparing the string with an earlier one shows whether the rows have changed. Each row contributes a
-        fingerprint, which is its `compared_columns` joined by commas. The fingerprints are sorted, sliced by
-        `limit` and `offset`, and joined. The result is null if there are no rows.
+        Comparing the string with an earlier one shows whether the rows have changed. It contains each row's
+        `compared_columns`, sorted, and is null if there are no rows. `limit` and `offset` select some of the
+        rows.
         """
         fingerprint = " || ',' || ".join(
             _FINGERPRINT[self._compared_as[field]].format(field) for field in self.compared_columns
@@ -223,11 +223,10 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return an SQL condition that checks that several earlier results of this query are unchanged.
+        """Return an SQL condition that is true if several earlier results of this query are unchanged.
 
         The condition takes one parameter: a JSON array with one entry per earlier execution. Each entry is
-        `[param1, param2, ..., expected]`, where `expected` is the joined fingerprints of the rows that were
-        returned.
+        `[param1, param2, ..., expected]`, where `expected` is a string that summarises the earlier result.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
@@ -238,7 +237,7 @@ class Prepared:
     def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
         """Return a sorted list with one fingerprint per row: a string for detecting changes to the row.
 
-        The SQL from `is_now` computes the same strings in the database.
+        At commit time, the database computes the same strings from its current rows and compares them.
         """
         fields = [(field, self._compared_as[field]) for field in self.compared_columns]
         return sorted(
@@ -311,7 +310,7 @@ def _integer(value: int | float | str) -> int:
     """Decode an integer. Raises `ValueError` if it may have lost precision as a double."""
     number = int(value)
     if abs(number) > SAFE_INTEGER_MAX and not isinstance(value, str):
-        raise ValueError("a number from D1 is too large to be exact: the statement must cast it to text")
+        raise ValueError("a number from D1 is too large to be exact: Tessera's query must cast it to text")
     return number
 
 

@@ -28,9 +28,9 @@ class Write(NamedTuple):
 
     @property
     def changes_all(self) -> bool:
-        """True if each entry in `rows` is expected to change a database row.
+        """True if the statement must take effect for every set of parameters in `rows`.
 
-        If fewer rows change, the batch is aborted as a conflict and retried.
+        If the database reports fewer changes, the batch is aborted as a conflict and retried.
         """
         return self.name not in _DEPENDENCIES and not self.may_be_noop
 
@@ -62,7 +62,7 @@ class OperationLog:
             self._merging[name] = self.writes[-1]
 
     def write_any(self, name: str, rows: list[tuple[object, ...]]) -> None:
-        """Buffer a write that is not required to change any row."""
+        """Buffer a write for which changing no rows is not an error."""
         self._merging, self._saved = {}, set()
         self.writes.append(Write(name, rows, may_be_noop=True))
 
@@ -118,9 +118,9 @@ class D1Transaction(RemoteTransaction):
         self.decided.write_any(name, [values(row) for row in rows])
 
     def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> None:
-        """Return None without running `step`, because D1 does not support follow-up steps.
+        """Skip `step`, optional extra work after the operation's writes, and return None.
 
-        A follow-up must see the operation's writes, but on D1 they are not sent until the commit.
+        The step would need to read those writes, but on D1 they are not sent until the commit.
         """
 
 

@@ -71,7 +71,7 @@ def pages(
 
 
 class _Endpoint(BaseEndpoint):
-    """The base class for the D1 source or target of a store move. It blocks other writers."""
+    """The base class for a D1 database that a store is moved from or to. It blocks other writers."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._open = ExitStack()
@@ -132,7 +132,7 @@ class D1Target(_Endpoint):
         return decode_row(table.key, rows[0]) if rows else None
 
     def put(self, table: Table, rows: Iterable[Row]) -> None:
-        """Insert rows, ignoring duplicates, because a batch is resent if its response is lost."""
+        """Insert rows into `table`. Duplicates are ignored, so a request can safely be sent again."""
         batch: list[BoundStatement] = []
         if table.name in SMALL_TABLES:
             batch.append(

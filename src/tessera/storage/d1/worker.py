@@ -1,7 +1,8 @@
-"""The HTTP client for the Cloudflare Worker in front of the database (see `deploy/cloudflare/database`).
+"""The HTTP client that sends SQL to a D1 database through a Cloudflare Worker.
 
-Cloudflare's own API allows only four requests per second. A Worker has no such limit, and its secret grants
-access to only this database.
+The Cloudflare Worker is a small serverless proxy (see `deploy/cloudflare/database`). Unlike Cloudflare's own
+API, it is not limited to four requests per second. Clients authenticate with a shared secret, which is valid
+for only this database.
 """
 
 from __future__ import annotations
@@ -127,7 +128,7 @@ class Worker:
             response.read()
         except _BEFORE_SENDING as error:
             raise self._unavailable(
-                f"could not connect to its Cloudflare Worker ({type(error).__name__}); check the URL",
+                f"could not connect to the Cloudflare Worker ({type(error).__name__}); check the URL",
                 Unreachable,
             ) from error
         except httpx.HTTPError as error:
@@ -144,7 +145,7 @@ class Worker:
     def _failure(self, status: int, reason: str) -> Exception:
         """Return the exception for an HTTP error response.
 
-        `reason` is the Worker's error message. It is empty if the response came from another server.
+        `reason` is the Cloudflare Worker's error message, or "" if the response contains none.
         """
         if _OVER_QUOTA.search(reason):
             return self._unavailable(
@@ -174,7 +175,7 @@ class Worker:
 
 
 def _reason_of(response: httpx.Response) -> str:
-    """Return the Cloudflare Worker's error message, or "" if the response came from another server."""
+    """Return the Cloudflare Worker's error message, or "" if `response` contains none."""
     try:
         return msgspec.json.decode(response.content, type=dict[str, str]).get("refused", "")
     except msgspec.MsgspecError:

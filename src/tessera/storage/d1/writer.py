@@ -49,7 +49,7 @@ class Writer:
         self._overdue_max: int | None = None  # set while a full page of overdue tasks is too large to write
 
     def run(self, jobs: list[Job]) -> None:
-        """Run jobs and set their outcomes. The outcomes are durable by the time this returns."""
+        """Run queued operations and set each job's outcome. Returns once the outcomes are durable."""
         if len(jobs) > 1 and self._try(jobs):
             return
         for _, similar in grouped(jobs):
@@ -104,10 +104,10 @@ class Writer:
             self._overdue_max = None
 
     def _commit_next(self, job: Job) -> None:
-        """Commit a job's next transaction, retrying after conflicts and outages.
+        """Run a job for one transaction and commit it, retrying after conflicts and outages.
 
-        Usually the transaction contains the job's own writes. If overdue work must come first, such as
-        expiring leases, it contains that work instead.
+        A job can need several transactions, for example to expire old leases before its own writes. Its
+        outcome is `AGAIN` until the last one.
         """
         backoff, conflicts, again = self._database.backoff(), Conflicts(), list[Read]()
         while True:
@@ -170,7 +170,7 @@ class Writer:
                 log.exception("an after-commit callback failed")
 
     def _decide(self, jobs: list[Job]) -> None:
-        """Run jobs and buffer their writes."""
+        """Run each job's operation to decide its outcome. Writes are buffered, not yet sent to D1."""
         try:
             run_grouped(jobs, self._run_operation)
         except (Rejected, TesseraError):
@@ -184,9 +184,8 @@ class Writer:
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run an operation and return its result or error.
 
-        An operation raises `Overdue` if timed changes, such as lease expiries, must be applied first. They
-        are applied in this batch, but the operation cannot see them until the batch commits. In that case
-        this returns `AGAIN`, and the operation is retried in the next batch.
+        If the operation raises `Overdue`, buffer the timed changes that it needs first, such as lease
+        expiries, and return `AGAIN`. The caller then commits those changes and reruns the operation.
         """
         backlog, job.backlog = job.backlog, None
         passed_over = set() if backlog is None else backlog.passed_over
@@ -242,7 +241,8 @@ class Writer:
     def _store(self) -> None:
         """Send the buffered writes as one batch, and return once the batch is committed.
 
-        If this raises `NoResponse`, the batch was not committed and never will be.
+        If D1's response is lost, this checks whether the batch committed, and cancels the batch if not. It is
+        therefore safe to retry after `NoResponse`.
         """
         self._number += 1
         batch = list(self._batch())
@@ -260,8 +260,8 @@ class Writer:
     def _batch(self) -> Iterator[BoundStatement]:
         """Yield the statements of the batch to commit.
 
-        First comes the commit marker, which identifies the batch. Each operation's checks and writes follow.
-        The task counts and events come last.
+        The first writes the batch's number, as proof of the commit. Each operation's conflict checks and
+        writes follow. Last come the updates to the per-queue counters and the event log.
         """
         yield bind_named("leave_mark", writer=self._name, number=self._number)
         yield guards.require(Part("changes() = 1", ()), guards.MARK)
@@ -282,7 +282,7 @@ class Writer:
             yield bind_named("sweep_marks")
 
     def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
-        """Yield the queries whose results must still be unchanged for the commit to succeed."""
+        """Yield the queries in `decided` that the commit must recheck, to detect concurrent writes."""
         for entry in decided:
             for read in entry.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:
@@ -313,10 +313,10 @@ class Writer:
             yield guards.require(Part(f"changes() >= {least}", ()), write.name)
 
     def _was_committed(self) -> bool:
-        """Return True if the last batch was committed, after its response was lost.
+        """Find out whether the last batch was committed. Call this when D1's response was lost.
 
-        The batch may still be in transit. This first marks the batch as abandoned, so that D1 rejects it if
-        it arrives later. Raises `Unavailable` if the database does not respond in time.
+        The batch may still be in transit, so this first marks it as abandoned, and D1 rejects it if it
+        arrives later. Raises `Unavailable` if the database does not respond in time.
         """
         mark = dict(writer=self._name, number=self._number)
         try:
@@ -327,6 +327,6 @@ class Writer:
         return result.rows[1] == [[0]]
 
     def _smaller_request(self, job: Job) -> Any:
-        """Return a version of the job's request that asks for less data, or None if there is none."""
+        """Return a smaller version of `job`'s request, or None if the request cannot be reduced."""
         shrink = self._database.hints.shrink.get(type(job.args[-1])) if job.args else None
         return None if shrink is None else shrink(job.args[-1])

@@ -1,4 +1,4 @@
-"""Batches a transaction's statements into round trips, and checks that it locked what it reads.
+"""Batches a transaction's statements into round trips, and detects reads of unlocked rows.
 
 Writes are queued and sent with the next round trip.
 """
@@ -52,7 +52,7 @@ class Batching:
         return self._rows(self.database.prepared[name], params)
 
     def write(self, name: str, params: dict[str, object]) -> None:
-        """Queue a write statement. Before the commit, the writer checks that the statement changed a row."""
+        """Buffer a write statement for the next round trip. If it changes no row, the commit is aborted."""
         statement = self.database.prepared[name]
         if statement.as_rows:
             self._write_rows(statement, [tuple(params[param] for param in statement.params)])
@@ -61,7 +61,7 @@ class Batching:
         self._forget(name)
 
     def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
-        """Queue a write for each of `rows`. If `must_change` is True, each write must change a row."""
+        """Buffer a write for each of `rows`. If `must_change` is True, each write must change a row."""
         statement = self.database.prepared[name]
         values = row_binder(statement.params)
         if statement.as_rows:
@@ -144,10 +144,9 @@ class Batching:
             self.missing.add_statement((statement.name, bound), statement.lock)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
-        """Check that the transaction may use the task rows that the statement `name` returned.
+        """Flag the operation for a rerun if any task in `rows` is unlocked or newer than the transaction.
 
-        Each task must be locked, and must not have changed after the transaction's timestamp. Record any
-        violation in `self.missing`.
+        `name` is the statement that returned the rows.
         """
         if name in self.database.hints.skip_locked:
             self.locked.update(row.serial for row in rows)
@@ -157,7 +156,7 @@ class Batching:
             self.missing.add_tasks(unlocked, changed if changed > self.now else 0)
 
     def read(self, name: str, /, **params: object) -> Read:
-        """Return a `Read` (a statement name with positional values) for the given named parameters."""
+        """Describe the query `name` with these `params` as a `Read`, without running it."""
         return Read(name, self.prepared(name).bind(params))
 
     def recall(self, name: str, /, **params: object) -> Any:

@@ -19,11 +19,13 @@ _PAUSE_SECONDS = 0.2
 
 
 def committed(database: Database, writer: str, number: int) -> bool:
-    """Return True if the writer's transaction `number` is committed and on disk.
+    """Find out whether a transaction committed, after its connection was lost.
 
-    False means that the transaction did not commit and never will. Each transaction stores its number in the
-    `marks` table, so the check also works after a restart or failover. Raises `UnknownOutcome` if the
-    database does not respond in time.
+    Every transaction writes a row with its connection's name (`writer`) and its sequence `number`. This looks
+    for that row, so it works even after a restart or failover.
+
+    True means committed and on disk. False means that the transaction did not commit and never will. Raises
+    `UnknownOutcome` if the database does not respond in time.
     """
     until = database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
     while True:

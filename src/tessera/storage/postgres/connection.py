@@ -253,13 +253,10 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
 
 
 def _session_of(connection: Connection) -> Session:
-    """Return a new connection's session details. Raise `Unavailable` if it uses a transaction-mode pooler.
+    """Read the server's version, settings and session name from a new connection.
 
-    Such a pooler would mix up the settings, prepared statements and locks of its clients.
-
-    Detection takes two steps. First, a pooler of any kind reports a different process id than the server
-    does. Second, if repeated queries reach different sessions, the pooler is in transaction mode. This test
-    misses a pool with only one server connection, so `Database` detects that case.
+    Raises `Unavailable` if repeated queries reach different server sessions. That reveals a pooler in
+    transaction mode, which would mix up its clients' settings, prepared statements and locks.
     """
     sql = ENGINE["session"].text
     rows = [connection.execute(sql, prepare=False).fetchone()]

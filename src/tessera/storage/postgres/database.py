@@ -72,8 +72,7 @@ class Database:
         """Raise `Unavailable` if a transaction-mode pooler serves all its clients from one server connection.
 
         Those clients would share settings, prepared statements and subscriptions. To detect this, open a
-        second connection while the first is idle, and see whether both get the same session. `connect`
-        already detects a pooler that has several server connections.
+        second connection while the first is idle, and see whether both get the same session.
         """
         connection, session = self._spare[0]
         if connection.info.backend_pid == session.process:
@@ -91,7 +90,7 @@ class Database:
 
     @contextmanager
     def plain(self) -> Iterator[Connection]:
-        """Yield the initial connection, set up for psycopg's `%s` placeholders."""
+        """Yield the connection that was opened at startup, set up for psycopg's `%s` placeholders."""
         connection = self._spare[0][0]
         connection.cursor_factory, connection.prepare_threshold = psycopg.Cursor, None
         yield connection
@@ -111,6 +110,6 @@ class Database:
             return connect(self.dsn)
 
     def close(self) -> None:
-        """Close the initial connection if no writer has taken it."""
+        """Close the connection that was opened at startup, unless a writer has taken it over."""
         while self._spare:
             self._spare.pop()[0].close()

@@ -1,13 +1,13 @@
 """Ensures that results survive a power cut and, with synchronous replication, a failover.
 
-Transactions commit asynchronously, so that the event log's lock is never held during a disk sync. A result
-may therefore depend on data that is not on disk yet, including the transaction's own writes. Before returning
-such a result, a thread forces a sync by running an empty synchronous transaction. Threads on all nodes that
-wait at the same time share that sync.
+Transactions commit asynchronously, so that the event log's lock is never held during a disk sync. A commit is
+therefore visible before it is on disk. Before returning a result that depends on such a commit, a thread
+forces a sync by running an empty synchronous transaction. Threads that wait at the same time share that sync.
 
 With synchronous replication, PostgreSQL waits indefinitely for a standby to confirm a commit. Tessera cancels
-that wait after a timeout, and rejects writes until a standby responds again. Otherwise, each claim would
-commit on the primary but return an error. No worker would get the lease, yet the task would lose an attempt.
+that wait after a timeout and returns an error, although the primary has committed. A claim that ends this way
+uses up one of the task's attempts without reaching a worker. To keep that from repeating, Tessera rejects
+further writes until a standby responds again.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ NO_STANDBY = "nothing was changed: no synchronous standby is confirming commits;
 
 
 class Disk:
-    """Tracks how much of PostgreSQL's write-ahead log (WAL) this process knows to be durable."""
+    """Tracks the position up to which PostgreSQL's write-ahead log (WAL) is known to be durable."""
 
     def __init__(self, dsn: Dsn, closing: threading.Event) -> None:
         self._dsn = dsn
@@ -58,10 +58,11 @@ class Disk:
     def await_durable(
         self, pipeline: Pipeline, wal_position: PendingResult, opening: Opening, seconds: float | None = None
     ) -> None:
-        """Wait until the data that a transaction read is durable. Call this if `is_safe` returned False.
+        """Wait until the rows seen by a transaction are durable. Call this if `is_safe` returned False.
 
-        With synchronous replication, data is durable only once a standby has confirmed it. If the standby is
-        down, this still succeeds provided that nothing was written since its last confirmation.
+        Commits are visible before they reach the disk, so a crash could otherwise undo a result that was
+        already returned. With synchronous replication, a standby must also confirm the data. If the standby
+        is down, this succeeds only if nothing was written since its last confirmation.
         """
         marks = wal_position.only().marks
         is_known = marks is not None and marks == self._safe_marks
@@ -108,7 +109,10 @@ class Disk:
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))
 
     def confirm(self, pipeline: Pipeline, seconds: float) -> None:
-        """Raise `Unavailable` unless a standby confirms an empty commit within `seconds`."""
+        """Test the synchronous standby with an empty commit, before risking a real write.
+
+        Raises `Unavailable` if no standby confirms the commit within `seconds`.
+        """
         try:
             self.make_durable(pipeline, seconds)
         except UnknownOutcome:

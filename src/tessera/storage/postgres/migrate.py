@@ -4,8 +4,7 @@ The first line of `schema_postgres.sql` names a schema version. A new database g
 migrations. An older store gets its missing migrations. Everything runs in one transaction under an advisory
 lock, so a second node waits and then finds nothing to do.
 
-Migrations are additive and share SQLite's version numbers. The first migration contains the whole schema as
-it was when PostgreSQL support was added.
+Migrations are additive and share SQLite's version numbers.
 """
 
 from __future__ import annotations
@@ -48,8 +47,8 @@ def migrate(
 ) -> None:
     """Create or upgrade the schema. The connection must not be in a transaction.
 
-    Raises `Unavailable` if the database has another program's tables, or was written by a newer Tessera. If
-    `whole` is True, also raises it if `tessera migrate-store` has not finished writing to this database.
+    Raises `Unavailable` if the database has another program's tables, or was written by a newer Tessera.
+    Unless `whole` is False, an unfinished copy by `tessera migrate-store` is rejected too.
     """
     known = migrations(directory)
     with connection.transaction():

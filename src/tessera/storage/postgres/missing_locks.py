@@ -3,9 +3,9 @@
 An operation may act only on rows that were locked before it started to read. If it reads any other row, that
 run of the operation is discarded, the row is locked and the operation runs again.
 
-The first run stops at the first unlocked row, because most operations need only one lock. Later runs do not
-stop there, since that would cost one run per row. They continue until the operation tries to write, return or
-raise. All the missing locks are then taken together.
+The first run stops at the first unlocked row, because most operations need only one lock. To avoid restarting
+once per row, later runs keep reading until the operation tries to write, return or raise. All the missing
+locks are then taken together.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
@@ -26,7 +26,7 @@ class Unlocked(Exception):
 class MissingLocks:
     """The locks that an operation needed but did not hold.
 
-    An instance is truthy if the operation must run again.
+    An instance is truthy if it holds anything. The engine then takes the locks and reruns the operation.
     """
 
     __slots__ = ("_stop_early", "not_before", "serials", "statements")
@@ -41,12 +41,11 @@ class MissingLocks:
         return bool(self.serials or self.statements or self.not_before)
 
     def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Record that the operation must be rerun, because of the task rows that it read.
+        """Record that the operation read tasks that were unlocked or too new, so it must be rerun.
 
-        `serials` are the row numbers of tasks that it read without holding their locks.
-
-        `not_before` is nonzero if a task was modified after the transaction's timestamp, and is the time of
-        that change. The next run gets a timestamp of at least `not_before`.
+        Args:
+            serials: The row numbers of the tasks to lock before the rerun.
+            not_before: The earliest timestamp that the rerun may use, or 0 for no limit.
         """
         self.serials.update(serials)
         self.not_before = max(self.not_before, not_before)
@@ -60,6 +59,6 @@ class MissingLocks:
             raise Unlocked
 
     def abort_if_any(self) -> None:
-        """Raise `Unlocked` if the operation read an unlocked row, or a row that changed after it started."""
+        """Raise `Unlocked` if the operation read a row that is unlocked or newer than the transaction."""
         if self.serials or self.statements or self.not_before:
             raise Unlocked

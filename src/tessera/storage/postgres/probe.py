@@ -32,9 +32,11 @@ class Facts(Struct, frozen=True):
 def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
     """Inspect a database for `tessera doctor`.
 
-    `times` and `nouns` are read-only operations: the first reports expired leases and other delays, and the
-    second checks the store's contents. They run only if the database holds a complete store with the current
-    schema. Their results go in the `Facts` fields of the same names.
+    Args:
+        times: A query that reports expired leases and other delays. Its result goes in `Facts.times`.
+        nouns: A query that checks the store's contents. Its result goes in `Facts.nouns`.
+
+    Both queries run only if the database holds a complete store with the current schema.
     """
     dsn, known = Dsn(url), migrations()[-1][0]
     facts: dict[str, Any] = {"shown": dsn.shown, "schema_known": known}

@@ -72,7 +72,7 @@ class Readers:
         self._closed = False
 
     def until(self) -> int:
-        """Return the retry deadline for a query that starts now. Pass it to `read_until`."""
+        """Return the time at which a query that starts now should give up on an unreachable database."""
         return self._database.runtime.elapsed_us() + DATABASE_WAIT_SECONDS_MAX * SECOND_US
 
     def read(self, query: Verb, *args: Any) -> Any:
@@ -122,10 +122,10 @@ class Readers:
                 self._slots += 1
 
     def _take(self) -> Pipeline | None:
-        """Return an idle connection, or None if the caller must open a new one.
+        """Take an idle connection from the pool, waiting if all are busy.
 
-        None means that a slot in the pool is now reserved for the new connection. Idle connections are
-        preferred, so that queries still run when the server accepts no more connections.
+        If none is idle but the pool has room, reserve a slot and return None. The caller must then open the
+        connection.
         """
         with self._changed:
             free = self._changed.wait_for(
@@ -158,7 +158,10 @@ class Readers:
         return pipeline
 
     def _run_query(self, pipeline: Pipeline, query: Verb, args: tuple[Any, ...]) -> Any:
-        """Run a query. Before returning, wait until every commit that was visible to the query is durable."""
+        """Run a query, and wait until the data that it saw is durable.
+
+        Commits are visible before they reach the disk, so a crash could otherwise undo the returned result.
+        """
         database, rejection = self._database, None
         try:
             tx = PostgresSnapshot(database, pipeline)
@@ -178,10 +181,9 @@ class Readers:
         return result
 
     def _await(self, tx: PostgresSnapshot, pipeline: Pipeline) -> None:
-        """Wait until the data that a query read is durable.
+        """Wait until the rows seen by a query are durable, or raise `Unavailable`.
 
-        If the standby servers have stopped confirming commits, give up sooner than a write would. The caller
-        can safely retry a query.
+        The timeout is shorter if the synchronous standby is already known to be unresponsive.
         """
         disk = self._database.disk
         try:

@@ -8,7 +8,7 @@ __all__ = ["Opening", "Reached", "Scalar", "Server", "Session", "Text"]
 
 
 class Session(Row, frozen=True):
-    """The server's details for one connection."""
+    """A connection's server-side session: its name, and the server's version and settings."""
 
     name: str  # unique per connection
     version: int

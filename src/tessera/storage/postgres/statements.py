@@ -1,9 +1,10 @@
-"""Pipelines prepared statements, so that any number of them share a round trip.
+"""Sends many prepared statements to PostgreSQL in one round trip.
 
 This uses psycopg's pipeline mode without psycopg's cursors, which cuts the cost of a statement from about 100
-µs to a few µs. Each round trip ends with a pipeline sync point. If the client then stalls, the server sees
-the transaction as idle and can time it out. Slow statements can be sent early, so that the server and the
-client work in parallel.
+µs to a few µs. Slow statements can be sent early, so that the server and the client work in parallel.
+
+Each round trip ends with a pipeline sync point, which lets the server time out the transaction if the client
+stalls afterwards.
 """
 
 from __future__ import annotations
@@ -124,7 +125,7 @@ class Pipeline:
         return queued
 
     def _results(self, expected: int) -> PQGen[list[list[PGresult]]]:
-        """Send the queued commands and return their results, plus a final end-of-round-trip marker."""
+        """Send the queued commands and return their results, followed by libpq's pipeline sync result."""
         found: list[list[PGresult]] = yield from generators.pipeline_communicate(self._pg, self._commands)
         yield from generators.send(self._pg)  # send what did not fit in the socket
         while len(found) <= expected:

@@ -30,10 +30,10 @@ class PostgresTransaction(RemoteTransaction):
         self.renew(0)
 
     def renew(self, overdue_processed: int) -> None:
-        """Reset this object's timestamp and write flag, to reuse it for the next operation or retry.
+        """Reset this object so that it can be reused for the next operation or retry.
 
-        `overdue_processed` is the number of timed changes, such as lease expiries, already applied for that
-        operation.
+        `overdue_processed` carries over how many expired leases and other due items that operation has
+        processed.
         """
         self.now = self._writer.now
         self.overdue_processed = overdue_processed

@@ -215,9 +215,8 @@ class PostgresTarget(_Endpoint):
     def kept(self, table: Table, row: Row) -> Row:
         """Return a row as PostgreSQL would store it.
 
-        PostgreSQL text cannot contain U+0000, so that character is removed, as it is from requests. The
-        `error` column of `results` is hex-encoded instead. Removing a character there would invalidate the
-        result's receipt.
+        PostgreSQL text cannot contain U+0000, so that character is removed. A result's error text is
+        hex-encoded instead, because it is covered by a hash (the receipt) and must not change.
         """
         if not any(isinstance(value, str) and "\0" in value for value in row):
             return row
@@ -241,9 +240,8 @@ class PostgresTarget(_Endpoint):
     def finish(self) -> None:
         """Advance the id sequences and mark the copy as complete, in one transaction.
 
-        Each sequence continues after the highest copied id. The sequence of `results` also continues after
-        the store's epoch. A restore from backup sets the epoch so that ids issued before the restore are not
-        reused.
+        Each sequence continues after the highest copied id. If the store was ever restored from a backup,
+        result ids also skip past the numbers that were issued before the restore.
         """
         with translate_errors():
             with self.connection.transaction():

@@ -1,7 +1,7 @@
 """Thread pools that run write operations, with one connection per thread.
 
-There are three pools: for operations by lease holders, for claims, and for everything else. The three kinds
-of operation therefore never wait for each other.
+There are three pools, so that one type of work never waits for another: one for claims, one for operations on
+a leased task (such as heartbeats and submits), and one for everything else.
 
 The operations queued in a pool share one transaction, and larger batches cost less per operation. To keep
 batches large, a second thread starts work only when operations have waited a while or the queue is long.
@@ -113,9 +113,8 @@ class WorkerPool:
     def _run(self, runner: Runner, jobs: list[Job]) -> None:
         """Run jobs and deliver their outcomes.
 
-        A claim that found only locked tasks is retried a few times. Most locks are released quickly, and the
-        task is often still claimable afterwards. Only one thread per pool retries at a time, so that the
-        other threads keep serving the queue.
+        A claim that found only locked tasks is retried a few times, because most locks are released quickly.
+        Only one thread per pool retries at a time, so that the other threads stay free for new jobs.
         """
         self._execute(runner, jobs)
         blocked_claims = runner.blocked_claims(jobs)
@@ -150,8 +149,8 @@ class WorkerPool:
     def _next(self, runner: Runner) -> list[Job] | None:
         """Wait for the next batch of jobs. Return None once the pool is closed and empty.
 
-        Returns an empty list if this thread has no connection and another thread has one. The caller should
-        then connect, while the other thread takes the jobs.
+        An empty list tells the calling thread to connect to the database first. Meanwhile, a thread that is
+        already connected takes the jobs.
         """
         with self._changed:
             while not (self._queue and (self._has_room() or self._is_late())):
@@ -174,15 +173,17 @@ class WorkerPool:
     def _has_room(self) -> bool:
         """Return True if the next job can start now.
 
-        That is the case if no thread is working, or if one is and the next job is large.
+        Normally only one thread works at a time, so that small jobs pile up into efficient batches. A large
+        job gains nothing from waiting, so it may start in a second thread.
         """
         return self._working == 0 or (self._working == 1 and self._queue[0].is_large)
 
     def _is_late(self) -> bool:
-        """Wait briefly, then return True if the pool is falling behind and this thread should take jobs.
+        """Wait briefly, then return True if this spare thread should start taking jobs.
 
-        Returns True if the queue is long, the queue has not moved, or no other thread is working. Returns
-        False immediately if another thread is already waiting in this method.
+        Normally one thread does all the work. A spare thread helps if the job queue is long or has not moved,
+        or if no other thread is working. Returns False immediately if another thread is already waiting in
+        this method.
         """
         if self._has_standby:
             return False
@@ -201,8 +202,8 @@ class WorkerPool:
 def _cause_of(loss: Exception) -> Exception:
     """Return the error to report for a lost connection.
 
-    That is normally `loss` itself. If a "read-only transaction" error caused the loss, return that error
-    instead.
+    Tessera itself closes a connection whose server has become read-only. In that case, return the server's
+    "read-only transaction" error. Otherwise return `loss`.
     """
     return loss.__cause__ if isinstance(loss.__cause__, psycopg.errors.ReadOnlySqlTransaction) else loss
 
@@ -231,16 +232,15 @@ class Runner:
         return self.is_connected
 
     def blocked_claims(self, jobs: list[Job]) -> list[Job]:
-        """Return the claims in `jobs` that may have come back empty only because tasks were locked.
+        """Return the claims in `jobs` that are worth retrying because locked tasks were skipped.
 
-        If the last transaction skipped locked tasks, these are all the claims that got no task. Otherwise
-        there are none.
+        A claim qualifies if it got no task and the last transaction skipped at least one locked task.
         """
         empty = self._database.hints.empty_results
         return [job for job in jobs if isinstance(job.outcome, empty)] if self._writer.passed_over else []
 
     def run(self, jobs: list[Job]) -> None:
-        """Run jobs and set their outcomes. The outcomes are durable by the time this returns."""
+        """Run queued operations and set each job's outcome. Returns once the outcomes are durable."""
         self._writer.passed_over = False
         left = jobs
         if len(jobs) > 1:

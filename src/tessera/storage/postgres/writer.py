@@ -1,7 +1,8 @@
 """Runs write transactions on one PostgreSQL connection.
 
 A transaction takes its locks before it reads the clock. Tasks named in requests are locked in the same round
-trip as `begin`. Other rows are locked when an operation reads them, and the operation then restarts.
+trip as `begin`. If an operation reads any other row, the row could change before the commit. The writer
+therefore locks that row and reruns the operation.
 
 Writes are sent with the next round trip and checked together. A write that changed no row has lost a race
 with another transaction, and causes a rollback. Task counts, events and the commit marker (a row that records
@@ -58,8 +59,8 @@ class Writer(Batching):
     def run(self, jobs: list[Job]) -> None:
         """Run jobs in one transaction, set their outcomes, and return once the outcomes are durable.
 
-        Raises `LostRace` or `Lost` if nothing was committed and the jobs can be retried. Raises
-        `UnknownOutcome` if the commit may have succeeded.
+        Raises `LostRace` after a write conflict and `Lost` after a lost connection. In both cases nothing was
+        committed and the jobs can be retried. Raises `UnknownOutcome` if the commit may have succeeded.
         """
         try:
             self._execute(jobs)
@@ -93,7 +94,7 @@ class Writer(Batching):
             self._name, self._number, self._generation = session.name, 0, -1
 
     def close(self) -> None:
-        """Close the connection, after deleting the rows that recorded its commits in the `marks` table."""
+        """Delete this connection's commit-tracking rows from the database, then close the connection."""
         pipeline, self.pipeline = self.pipeline, None
         if pipeline is not None:
             try:
@@ -143,7 +144,11 @@ class Writer(Batching):
         return max(0, until - now) / SECOND_US
 
     def _relock(self, missing: MissingLocks) -> None:
-        """Take the missing locks in one round trip, in the same order on every node, and reread the clock."""
+        """Take the locks that an operation turned out to need, in one round trip.
+
+        Every node locks in the same order, to avoid deadlocks. The transaction then gets a new timestamp,
+        because it may have waited for the locks.
+        """
         self.seen.clear()
         locking = []
         if missing.serials:
@@ -166,9 +171,10 @@ class Writer(Batching):
     def _read_clock(
         self, locking: Sequence[PendingResult], not_before: int = 0, reads: Sequence[Read] = ()
     ) -> None:
-        """Send the pending lock statements, read the clock and prefetch `reads`, in that order.
+        """Set the transaction's timestamp from the database's clock, and prefetch `reads`.
 
-        All of this takes one round trip.
+        The queued `locking` statements run first, in the same round trip, so that the timestamp is later than
+        any wait for a lock.
         """
         queued = self._enqueue_named("opening", scripted=self.database.clock.scripted())
         prefetched = [(read, self.enqueue(self.prepared(read.name), read.values)) for read in reads]
@@ -233,10 +239,9 @@ class Writer(Batching):
         raise LostRace("locks")
 
     def _commit(self) -> None:
-        """Finish the transaction and commit it.
+        """Write the buffered task counts and events, then commit the transaction.
 
-        Before the commit, write the task counts and the commit marker, check that the writes succeeded, and
-        append the events.
+        Raises `LostRace` if one of the operations' writes changed no row.
         """
         events = self.pending.events
         wrote = self._has_written()
@@ -277,7 +282,10 @@ class Writer(Batching):
                 raise LostRace(write.statement.name)
 
     def _end(self, wrote: bool) -> None:
-        """Commit, and wait until everything that the transaction read or wrote is durable."""
+        """Commit, and wait until the transaction's result is durable.
+
+        Even a transaction without writes may wait, because it can have read commits that are not on disk yet.
+        """
         assert self.pipeline is not None
         disk = self.database.disk
         wal_position = None if wrote else disk.query_position(self.pipeline)

@@ -26,10 +26,7 @@ _IN_USE = "the store is in use: stop every process that has it open, then restor
 
 @contextmanager
 def refusals() -> Iterator[None]:
-    """Convert SQLite and OS errors to `Unavailable`.
-
-    A failed backup or restore never leaves a file half changed.
-    """
+    """Convert SQLite and OS errors raised in the `with` block to `Unavailable`."""
     try:
         with store_files.translate_os_errors():
             yield
@@ -69,7 +66,7 @@ class PreviousState:
 
 
 class Target:
-    """A restore destination. This base class handles a path at which no file exists yet."""
+    """The path that a backup is restored to. Subclasses handle paths where a file already exists."""
 
     def __init__(self, path: str) -> None:
         self.path = path
@@ -94,7 +91,10 @@ class LockedTarget(Target):
             self.previous = _previous_state(connection)
 
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
-        """Replace the store's contents atomically, in one transaction."""
+        """Replace the store's contents with those of `new_file`, in one transaction.
+
+        `reach` is a hook for crash tests.
+        """
         with connect_read_only(new_file) as fresh:
             self._connection.execute("pragma synchronous = full")
             with self._connection.backup("main", fresh, "main") as backup:
