@@ -1,4 +1,4 @@
-"""Parse git's diff into files and numbered lines, and compress it so that it fits in a checkpoint."""
+"""Parse git's diff into files and numbered lines, and compress it for storage with a task."""
 
 from __future__ import annotations
 
@@ -102,7 +102,10 @@ class File(Struct, frozen=True, omit_defaults=True):
 
 
 class Diff(Struct, frozen=True):
-    """The changes between two commits. The totals also cover what was dropped to save space."""
+    """The changes between two commits.
+
+    A large diff may be truncated. `file_count`, `added` and `removed` always describe the complete diff.
+    """
 
     files: tuple[File, ...]
     file_count: int

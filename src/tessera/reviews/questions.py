@@ -1,6 +1,7 @@
 """Build and read the question that asks a person to review a commit.
 
-The question's answer schema names the commit, so a verdict on any other commit is rejected.
+The question comes with a JSON Schema that its answer must match. That schema allows only one commit id, so a
+verdict on any other commit is rejected.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def text_for(review: Review) -> str:
 def schema_for(review: Review) -> dict[str, Any]:
     """Return the JSON Schema for a person's answer to `review`.
 
-    The schema differs for each commit and each diff.
+    The schema requires the id of the reviewed commit, so an answer about another commit is rejected.
     """
     text = {"type": "string", "maxLength": COMMENT_CHARS_MAX}
     fields = {"file": text, "line": {"type": "integer", "minimum": -(2**31), "maximum": 2**31}, "text": text}
@@ -72,15 +73,15 @@ def verdict_in(answer: Any) -> Verdict:
 
 
 def task_of(schema: Any) -> str | None:
-    """Return the id of the task under review, as recorded in a review question's answer schema.
+    """Return the id of the task under review, which `schema_for` embeds in `schema`.
 
-    Return None if `schema` belongs to another kind of question.
+    Return None if `schema` does not belong to a review question.
     """
     return next(iter(review_authors.named_in(schema)), None)
 
 
 def commit_of(schema: Any) -> str:
-    """Return the id of the commit under review, as recorded in a review question's answer schema."""
+    """Return the id of the commit under review, which `schema_for` embeds in `schema`."""
     return str(schema.get("properties", {}).get("commit", {}).get("const"))
 
 

@@ -53,7 +53,11 @@ class Verdict(Struct, frozen=True):
         return bool(self.comment.strip() or self.comments)
 
     def validate(self, diff: diffs.Diff) -> None:
-        """Raise `InvalidRequest` if a comment is not on a line of the diff, or a reason is missing."""
+        """Check this verdict against the reviewed `diff`.
+
+        Raise `InvalidRequest` if a comment is on a line outside the diff, or if a request for changes has no
+        comment.
+        """
         if self.decision == REQUEST_CHANGES and not self.has_reasons:
             raise InvalidRequest("a request for changes needs a comment: say what the agent should change")
         for comment in self.comments:
@@ -70,7 +74,7 @@ class Verdict(Struct, frozen=True):
 
 
 class Review(Struct, frozen=True, omit_defaults=True):
-    """The state of a commit's review, stored in the checkpoint of the commit's merge task."""
+    """The state of one commit's code review. The merge worker saves it between attempts."""
 
     commit: str
     branch: str
@@ -107,14 +111,14 @@ class Review(Struct, frozen=True, omit_defaults=True):
 
 
 def without_diff(checkpoint: Any) -> Any:
-    """Return a decoded checkpoint for display, without the compressed diff of its review."""
+    """Return a task's saved state (`checkpoint`) for display, without the compressed review diff."""
     if review_in(checkpoint) is None:
         return checkpoint
     return checkpoint | {CHECKPOINT_KEY: checkpoint[CHECKPOINT_KEY] | {"packed_diff": "…"}}
 
 
 def review_in(checkpoint: Any) -> Review | None:
-    """Return the review stored in a merge task's decoded checkpoint, or None if there is none."""
+    """Return the review in a merge task's saved state (`checkpoint`), or None if it has none."""
     try:
         return msgspec.convert(checkpoint[CHECKPOINT_KEY], Review)
     except (KeyError, TypeError, msgspec.ValidationError):

@@ -17,7 +17,7 @@ from tessera.swarm.supervisor import parts
 
 
 def how_to_reach(name: str, directory: Path) -> str | None:
-    """Return a hint with the command that opens the agent `name` or gives that agent a task.
+    """Return a hint that tells the user how to talk to the agent `name` or give it a task.
 
     Return None if the swarm in `directory` has no such agent.
     """

@@ -1,8 +1,8 @@
 """Problems that are not a task's fault and that only a person can fix, such as an unreachable remote.
 
-A blocked task is released without counting a failure and is tried again shortly. Meanwhile it has an open
-question that describes the problem. The question's schema records the kind of problem, so no code has to
-interpret the wording.
+A blocked task returns to its queue without counting a failure and is retried shortly. To get the user's
+attention, Tessera posts the problem as a question on the task, just as an agent would ask one. A tag in the
+question's JSON Schema identifies the kind of problem.
 """
 
 from __future__ import annotations
@@ -39,10 +39,11 @@ class Blocked(Exception):
 
 
 def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str], object]) -> Release:
-    """Report a blocking problem to the user, and return a `Release` that retries the task later.
+    """Tell the user why the current task is blocked, and return a `Release` to retry it later.
 
-    The problem is posted as a question on the task, unless a question about the same kind of problem is still
-    open. `summary` is the question's first line, such as "cannot land yet: Fix the parser".
+    The message is posted as a question on the task, so that it appears among the items that need a person. It
+    is not repeated while a question about the same kind of problem is open. `summary` is the first line, such
+    as "cannot land yet: Fix the parser".
     """
     asked = next(
         (q for q in context.handover.questions if kind_of(q) is blocked.kind and q.answered_at is None), None
@@ -64,9 +65,10 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
 
 
 def resolve(context: Context, *, keep: Kind | None = None) -> None:
-    """Close the open questions that report a task's blocking problems.
+    """Close the questions that told the user why the current task was blocked.
 
-    Questions about failed dependencies, and about the problem kind `keep`, stay open.
+    Questions about failed dependencies stay open. Pass a kind of problem as `keep` to leave its questions
+    open too.
     """
     for asked in context.handover.questions:
         if asked.answered_at is None and kind_of(asked) not in (None, Kind.DEPENDENCY, keep):
@@ -75,7 +77,7 @@ def resolve(context: Context, *, keep: Kind | None = None) -> None:
 
 
 def was_answered(context: Context, kind: Kind) -> bool:
-    """Return True if a person has answered the question that reported a blocking problem of `kind`."""
+    """Return True if a person replied when told that this task is blocked by a `kind` problem."""
     return any(
         kind_of(asked) is kind and asked.answered_at is not None and asked.answer != "Resolved."
         for asked in context.handover.questions
@@ -83,10 +85,7 @@ def was_answered(context: Context, kind: Kind) -> bool:
 
 
 def open_questions(store: Tessera, queue: str) -> list[Question]:
-    """Return the open questions that report blocking problems in `queue`.
-
-    Questions about failed dependencies are excluded.
-    """
+    """Return the open questions that Tessera posted to explain why tasks in `queue` are blocked."""
     return [each for each in all_open_questions(store, queue) if kind_of(each) not in (None, Kind.DEPENDENCY)]
 
 
@@ -101,31 +100,29 @@ def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
 
 
 def tag(kind: Kind, subject: str = "") -> str:
-    """Return the `$comment` value that marks a question's answer schema as a problem report."""
+    """Return the tag that identifies a question as being about a blocked task.
+
+    The tag holds `kind` and `subject`. Callers store it in the `$comment` field of the question's JSON
+    Schema.
+    """
     return f"{problems.TAG}{kind} {subject}".rstrip()
 
 
 def subject_of(question: Question) -> str:
-    """Return what a problem report is about, such as the id of a failed dependency."""
+    """Return the subject that `tag` stored in `question`, such as a failed dependency's id."""
     return problems.subject_in(question.answer_schema)
 
 
 def description(question: Question) -> tuple[str, str]:
-    """Split a question that reports a blocking problem into `(summary, message)`.
-
-    The summary may be empty.
-    """
+    """Split the text of a question about a blocked task into `(summary, message)`."""
     return problems.description_in(question.question)
 
 
 def is_reserved(text: str) -> bool:
-    """Return True if `text` ends with the wording that Tessera reserves for its problem reports."""
+    """Return True if `text` ends like the questions that Tessera itself posts about blocked tasks."""
     return text.endswith(problems.RELEASED_ENDING)
 
 
 def kind_of(question: Question) -> Kind | None:
-    """Return the kind of blocking problem that Tessera posted `question` to report.
-
-    Return None for an ordinary question.
-    """
+    """If `question` tells the user that a task is blocked, return the kind of problem."""
     return problems.kind_in(question.question, question.answer_schema)

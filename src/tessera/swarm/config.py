@@ -66,9 +66,11 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
             does not stop an agent
             from writing. Default: all.
         prompt: Text to put before each task.
-        allow: Actions that need no approval without a sandbox. A rule has a kind (`execute`, `read`, `edit`,
+        allow: Actions to approve automatically when the sandbox is off. A rule has a kind (`execute`, `read`,
+            `edit`,
             `fetch`, …, or `all`) and a pattern, as in `"execute make *"`.
-        answer_wait_seconds: How long an agent waits for permission. Then it is stopped until the answer
+        answer_wait_seconds: How long an agent keeps running after it asks for permission. It then stops until
+            the answer
             arrives, and other tasks proceed.
         mode: The program's permission mode, such as `acceptEdits`, `plan` or `read-only`.
         task_usd: The budget in dollars for all attempts at one task. In a sandbox, subtasks share this
@@ -149,8 +151,10 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
             and `$$` is a dollar sign.
         copy: Git-ignored files to copy from your checkout, in gitignore syntax. Patterns in a
             `.worktreeinclude` file are added. An ignored directory is searched only if a pattern names it.
-        caches: Directories that persist and that all worktrees share concurrently. Each name maps to a path
-            in the worktree, which becomes a link, or to `""` for no link. A cache named `pip` has its
+        caches: Directories that persist and that all worktrees share concurrently. Maps a cache's name to a
+            path
+            in the worktree at which to create a symlink to the cache, or to `""` for no symlink. A cache
+            named `pip` has its
             location in `TESSERA_CACHE_PIP`. Do not link `node_modules`, which `npm ci` empties.
         ports: How many free, consecutive ports each worktree leases, as `TESSERA_PORT_0`, `TESSERA_PORT_1`,
             and so on.
@@ -219,8 +223,8 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
             writes your test command.
         into: The target branch, which is created if it is missing. Default: the checked-out branch.
         push: The name or URL of a remote to fetch the target branch from and push it to.
-        force: Force-push the target branch after you rewrite its history. Remote commits that were never on
-            your branch are not overwritten. Needs `push`.
+        force: Force-push the target branch after you rewrite its history. Only commits that were once on
+            your branch are overwritten. Needs `push`.
         strategy: How a branch is added to the target. `tessera init` writes `"squash"`. Default: a merge
             commit named after the branch.
         timeout_seconds: A check that runs longer has failed. `tessera init` writes 1800.
@@ -258,7 +262,7 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[review]` section: who must approve a branch before it lands.
 
     Attributes:
-        person: Whether a person must approve. A reviewer agent goes first.
+        person: Whether a person must approve. If a reviewer agent is also set, it reviews first.
         program: The reviewer agent's program, as in `[[agents]]`.
         command: A shell command that reads the prompt from standard input and prints a verdict, in place of a
             `program`.
@@ -286,11 +290,11 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if self.program and self.command:
-            raise ValueError("set either `program` or `command`")
+            raise ValueError("set either `program` or `command` under [review], not both")
         if not self.agent and any((self.model, self.prompt, self.task_usd, self.task_tokens, self.account)):
             raise ValueError(
                 "`model`, `prompt`, `task_usd`, `task_tokens` and `account` are for a reviewer agent:"
-                " set its `program` or `command`"
+                " set its `program` or `command` under [review], or remove them"
             )
 
     @property
@@ -307,8 +311,8 @@ class PullRequests(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         merge: Merge when CI has passed and the forge allows it, instead of leaving that to people.
-        rounds: How many times a task may be returned to its agent over CI failures, comments or conflicts.
-        ci: Merge only after at least one CI job has reported.
+        rounds: How many times a task may be returned to its agent to fix CI failures, comments or conflicts.
+        ci: With `merge`, wait until at least one CI job has reported a result.
     """
 
     merge: bool = False
@@ -336,7 +340,8 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
         url: The URL of the repository's web page.
         token_env: The name of the environment variable that holds the token. Default: the forge's usual
             variables and logins.
-        trusted: Accounts whose text may reach agents, besides those that may push.
+        trusted: Extra accounts whose issues and comments are passed to agents. Accounts with push access are
+            always trusted.
         poll_seconds: How often to poll the forge for changes.
         pull_requests: Land through pull requests. Needs `push` under `[landing]`.
         issues: Take tasks from issues.
@@ -372,7 +377,7 @@ def uses_pull_requests(forge: Forge | None) -> bool:
 
 
 class Provenance(Struct, frozen=True, forbid_unknown_fields=True):
-    """The `[provenance]` section: publish a signed record (statement) of each merge on a branch.
+    """The `[provenance]` section: publish a signed record (statement) of each merge.
 
     Attributes:
         publish: Whether to publish the statements. Without the section, they are not published.

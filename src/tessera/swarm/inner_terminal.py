@@ -1,6 +1,7 @@
 """Run a sandboxed interactive program on a separate terminal, and connect that to the user's terminal.
 
-A program with the user's terminal could inject keys into it, which the user's shell would then execute.
+With direct access to the user's terminal, the program could inject keystrokes that the user's shell would
+then execute.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ def run(command: Command, directory: Path) -> int:
 
 
 def _copy(master: int, process: ChildProcess) -> None:
-    """Copy keys to the program and its output to the user, until it has exited and no output is left."""
+    """Relay the user's keystrokes to `process` and print its output, until it exits."""
     os.set_blocking(master, False)
     sources, keys = [master, 0], b""
     while True:

@@ -83,7 +83,8 @@ def update_branch(git: Git) -> bool:
 def index(git: Git) -> dict[str, dict[str, list[str]]]:
     """Index the provenance statements in the repository as `{commit: {path: [blob ids]}}`.
 
-    A path can have several blobs, because the local and the remote-tracking histories are all searched.
+    `path` is the statement's file. Local and remote-tracking branches are all searched, and each may hold a
+    different version (blob) of that file.
     """
     found: dict[str, dict[str, list[str]]] = defaultdict(dict)
     for tip in dict.fromkeys(git.refs(REF, HEADS + BRANCH, f"refs/remotes/*/{BRANCH}").values()):
@@ -97,9 +98,9 @@ def index(git: Git) -> dict[str, dict[str, list[str]]]:
 
 
 def _merge(git: Git, theirs: str) -> None:
-    """Merge the published provenance history `theirs` into the local provenance history.
+    """Merge the published provenance history, at commit `theirs`, into the local history.
 
-    If a statement file exists in both, the published version is kept.
+    If both histories contain the same file, the published version is kept.
     """
     ours = git.resolve(REF)
     if ours is None:
@@ -119,9 +120,10 @@ def _merge(git: Git, theirs: str) -> None:
 
 
 def _commit(git: Git, parent: str | None, merged: str | None, changes: list[bytes]) -> None:
-    """Add a commit with `changes` on top of `parent` to `refs/tessera/provenance`.
+    """Create a commit with `changes`, and move `refs/tessera/provenance` to it.
 
-    `merged` is an optional second parent. Git rejects the update if the ref would lose a commit.
+    `parent` and `merged` are the first and second parents. Git rejects the update unless it is a
+    fast-forward.
     """
     committer = f"{git.env['GIT_COMMITTER_NAME']} <{git.env['GIT_COMMITTER_EMAIL']}>"
     stream = [

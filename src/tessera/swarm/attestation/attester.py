@@ -1,8 +1,7 @@
 """Sign and publish a provenance statement for each merge.
 
-The statement is saved to an outbox directory before the merge task ends. After a crash, either the merge task
-runs again or the statement is already in the outbox. Signing and publishing can therefore fail and be retried
-without delaying the merge.
+The unsigned statement is saved to an outbox directory before the merge task ends, so a crash cannot lose it.
+If signing or publishing fails, the merge still completes and the failed step is retried later.
 """
 
 from __future__ import annotations

@@ -45,8 +45,8 @@ def sign(payload: bytes, secret: bytes) -> bytes:
 def open_envelope(content: bytes) -> tuple[bytes, str]:
     """Verify a DSSE envelope's signature, and return its payload and the signer's public key.
 
-    Raise `ValueError` if the envelope is invalid or was modified. Only the exact JSON encoding that `sign`
-    writes is accepted, because the signature covers only the payload.
+    Raise `ValueError` if the envelope is invalid or was modified. `content` must match the output of `sign`
+    byte for byte, so even reformatted JSON is rejected.
     """
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
@@ -73,7 +73,7 @@ def _decode(content: bytes) -> _Envelope:
     try:
         return msgspec.json.decode(content, type=_Envelope)
     except (ValueError, msgspec.DecodeError, RecursionError):
-        raise ValueError("it is not a DSSE envelope with one signature") from None
+        raise ValueError("the file is not a DSSE envelope with one signature") from None
 
 
 def _encode(payload: bytes, signature: _Signature) -> bytes:

@@ -79,10 +79,10 @@ def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
 
 
 def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[TaskView | None, Work | None]:
-    """Return the task and work of the latest review round that a merged pull request contains.
+    """Find the agent's latest commit that was included in a merged pull request.
 
-    Each review round is a task of its own, and a pull request can be merged before the last round is pushed.
-    Return `(None, None)` if no round is known to be included.
+    Return the task that produced the commit and that task's output, or `(None, None)` if none is found. A
+    person may merge the pull request before the agent's newest commit is pushed.
     """
     store = candidate.context.store
     for task in reversed(tasks.lineage_of(store, candidate.task)):

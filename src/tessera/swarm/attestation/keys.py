@@ -80,7 +80,8 @@ def _given(git: Git, entry: str) -> dict[str, str]:
         found = []
     if not found or not all(map(dsse.PUBLIC_KEY.fullmatch, found)):
         raise InvalidRequest(
-            "--trust needs a public key, or a file with one on each line. `tessera signing-key` prints it"
+            "--trust needs a public key, or a file with one key per line."
+            " To print a machine's public key, run `tessera signing-key` there"
         )
     root = git.text("rev-parse", "--show-toplevel", exit_codes=(0, 128))
     file = Path(entry).absolute()
@@ -90,5 +91,5 @@ def _given(git: Git, entry: str) -> dict[str, str]:
 
 
 def _first_words(text: str) -> list[str]:
-    """Return the first word of each line that is not a comment. The rest of a line may describe the key."""
+    """Return the first word of each line of `text`, skipping blank lines and `#` comments."""
     return [words[0] for words in map(str.split, text.splitlines()) if words and not words[0].startswith("#")]

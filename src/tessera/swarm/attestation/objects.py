@@ -59,8 +59,8 @@ class Objects:
     def read(self, name: str, kind: str, *, keep: bool = True) -> bytes:
         """Verify the git object `name` against its hash and return its content.
 
-        If `keep` is False, return empty bytes. Raise `Tampered` if the object is missing, replaced or
-        modified.
+        With `keep=False`, only verify the object and return empty bytes. Raise `Tampered` if the object is
+        missing, replaced or modified.
         """
         if name in self._replaced:
             raise Tampered(

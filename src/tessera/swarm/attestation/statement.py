@@ -21,7 +21,7 @@ class _Part(Struct, frozen=True, omit_defaults=True, rename="camel"):
 
 
 class Subject(_Part, frozen=True):
-    """A git object, with its id under `gitCommit` or `gitTree`."""
+    """The commit or tree that a statement is about. `digest` is, for example, `{"gitCommit": id}`."""
 
     name: str
     digest: dict[str, str]
@@ -36,10 +36,9 @@ class Task(_Part, frozen=True):
 
 
 class Receipt(_Part, frozen=True):
-    """The submit receipt of the task result that was merged.
+    """Proof that an agent submitted the merged result: its task, hash and time of submission.
 
-    If the work was returned to its agent for changes, `task_id` names the follow-up task, not the original
-    task.
+    If the work was returned to its agent for changes, `task_id` is the id of the follow-up task.
     """
 
     task_id: str

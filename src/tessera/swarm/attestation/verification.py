@@ -67,8 +67,8 @@ def verify(
 ) -> Verification:
     """Check that each commit in `revision` has a provenance statement signed by a trusted key.
 
-    `revision` is a commit or a range. With `store`, also check that each statement's submit receipt is in
-    that store.
+    `revision` is a commit or a range. With `store`, also check that the task result named in each statement
+    was really submitted to that store.
 
     Raise `InvalidRequest` if the revision names no commit, or one of `given_keys` is invalid.
     """
@@ -106,7 +106,7 @@ def _commits(git: Git, revision: str) -> list[str]:
 
 
 class _Verifier:
-    """Checks commits, and collects the keys that have signed their statements."""
+    """Verifies the provenance of commits, and collects the signing keys it sees in `signers`."""
 
     def __init__(
         self,
@@ -146,10 +146,10 @@ class _Verifier:
         return Verdict(commit, "verified", part_of=landing, statements=signed)
 
     def _landings_with(self, parts: set[str], others: Iterable[str]) -> Iterator[str]:
-        """Yield each commit in `others` whose provenance statement lists a commit in `parts`.
+        """Yield the commits in `others` whose merge also added one of the commits in `parts`.
 
-        A merge can add several commits. Only the last has a statement, which lists the rest. Signatures are
-        not checked here.
+        When a merge adds several commits, only the last gets a provenance statement, which lists the rest.
+        Signatures are not checked here.
         """
         for commit in others:
             for blobs in self._index[commit].values():
@@ -179,7 +179,7 @@ class _Verifier:
         except msgspec.DecodeError:
             signed = None
         if not signed or (signed.type, signed.predicate_type) != (statement.TYPE, statement.PREDICATE_TYPE):
-            raise _Invalid("its format is unknown. A newer version of Tessera may know it")
+            raise _Invalid("the statement's format is unknown. Try a newer version of Tessera")
         if signed != statement.about(commit, tree, signed.predicate):
             raise _Invalid("the signed content is about another commit or tree")
         if self._store is not None:
@@ -188,12 +188,12 @@ class _Verifier:
 
 
 def _compare(store: Tessera, receipt: Receipt | None) -> None:
-    """Raise `_Invalid` unless `receipt` matches a submit receipt in `store`.
+    """Raise `_Invalid` unless `store` has a record of the task result that `receipt` describes.
 
-    The receipts of tasks that the retention policy has removed also count.
+    This also works after the retention policy has removed the task.
     """
     if receipt is None:
-        raise _Invalid("it has no receipt to compare with the store")
+        raise _Invalid("the statement has no receipt (proof of a submitted result) to compare with the store")
     kept: list[tuple[int, str | None]]
     try:
         kept = [(result.fencing_token, result.sha256) for result in store.results(receipt.task_id)]

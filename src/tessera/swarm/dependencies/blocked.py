@@ -1,8 +1,7 @@
 """List and resume the tasks that are blocked by a failed dependency.
 
-Each direct dependent of a failed task is parked: it waits for input on a question whose answer schema records
-the failed dependency's id. That dependency's current state decides whether the task is still blocked. Tasks
-further downstream keep waiting in the store, so nothing polls.
+A task whose direct dependency failed waits for a person to say whether it should run anyway. It also resumes
+if the dependency is requeued. Tasks further downstream simply keep waiting for their own dependencies.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ class Blockage:
 
     @property
     def fix(self) -> tuple[str, ...]:
-        """The `tessera` arguments that unblock the tasks."""
+        """The arguments of the `tessera` command that clears this blockage, such as `("retry", id)`."""
         retry_id = self.dependency.retry_id
         return ("retry", retry_id) if retry_id else self.run_anyway
 
@@ -58,7 +57,10 @@ def answer_schema(dependency_id: str) -> dict[str, Any]:
 
 
 def may_run_anyway(questions: Iterable[Question]) -> bool:
-    """Return True if a person has decided that a task starts without its failed dependencies."""
+    """Return True if a person answered one of a task's `questions` with "run" (start anyway).
+
+    The task then starts even though a dependency has failed.
+    """
     return any(blockers.kind_of(asked) is Kind.DEPENDENCY and asked.answer == RUN for asked in questions)
 
 
@@ -125,10 +127,7 @@ def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
 
 
 class Monitor:
-    """Lists and resumes the tasks that failed dependencies block, cheaply enough for polling.
-
-    The store is searched again only after the task counts have changed.
-    """
+    """Finds and resumes tasks that are blocked by a failed dependency. Cheap enough to poll."""
 
     def __init__(self, store: Tessera, queues: Sequence[str] | None = None) -> None:
         self._store = store
@@ -154,7 +153,10 @@ class Monitor:
         return 0 < blocked == sum(each.waiting for each in counts)
 
     def resume_if_due(self, runtime: Runtime) -> None:
-        """Resume the tasks that are no longer blocked. With many parked tasks, do so less often."""
+        """Resume the tasks whose failed dependency has been requeued.
+
+        This runs at most once a second, and less often if the search is slow.
+        """
         started_us = runtime.elapsed_us()
         if started_us < self._resume_after_us:
             return
@@ -169,10 +171,10 @@ class Monitor:
 def _parked(
     store: Tessera, queues: Sequence[str] | None
 ) -> Iterator[tuple[Dependency | None, list[Question]]]:
-    """Yield `(dependency, questions)` for each dependency that blocked tasks are waiting on.
+    """Yield `(dependency, questions)` for each failed dependency that has blocked tasks.
 
-    Each blocked task has one open question about its failed dependency. `dependency` is None if it is no
-    longer in a failed state.
+    `questions` has one open question per blocked task. `dependency` is None if it has recovered, for example
+    through a requeue.
     """
     by_dependency: dict[str, list[Question]] = {}
     for queue in queues or (None,):

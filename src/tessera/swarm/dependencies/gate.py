@@ -32,20 +32,20 @@ RECHECK_SECONDS: Final = 60  # doubles with each park
 
 
 class Gate:
-    """Keeps claimed tasks from starting until their dependencies' work is available.
+    """Checks a task's dependencies between the claim and the start of its agent.
 
-    A task is postponed while a dependency is unfinished or being merged. It is parked (waits for input) if a
-    dependency has failed. Join tasks, which only group dependencies, are completed without an agent.
+    The store hands out a task once its dependencies have ended, even if they failed or are not merged yet.
+    This class postpones the task until they are merged, and asks a person what to do if one has failed.
     """
 
     def __init__(
         self, store: Tessera, say: Callable[[str], object], *, has_lander: bool, pull_requests: bool = False
     ) -> None:
-        """Create a gate. `has_lander` is True if a merge worker is expected to be running.
+        """Set up the dependency checks.
 
-        Without a merge worker, a queued merge may never start, so tasks wait only for merges that are already
-        running. With `pull_requests`, a task also waits until its subtasks are merged. Otherwise its pull
-        request would repeat their changes.
+        `has_lander` says whether a merge worker is expected to run. If not, tasks wait only for merges that
+        have already started. With `pull_requests`, a task also waits until its subtasks are merged, so that
+        its pull request does not repeat their changes.
         """
         self._pull_requests = pull_requests
         self._store = store
@@ -69,9 +69,10 @@ class Gate:
         return guarded
 
     def _decide(self, context: Context) -> Any:
-        """Return None if the task may start, or else the value to return in place of the handler's.
+        """Return None if the task may start, or else the outcome that ends this attempt.
 
-        That value is a `Release`, a `Park`, or the output of a join task.
+        The outcome is `Release` to try again later, or `Park` to ask a person. A join task, which only groups
+        dependencies, needs no agent, so its output is returned directly.
         """
         lease, saved = context.lease, checkpoint.read(context.handover.checkpoint)
         is_paid = saved is not None and saved.failures == lease.failures and (saved.finished or saved.answer)
@@ -100,9 +101,9 @@ class Gate:
         return dependency.state is State.UNFINISHED
 
     def _is_passed_on(self, dependency: Dependency, join: Lease) -> bool:
-        """Return True if the tasks that depend on `join` must merge the work of `dependency`.
+        """Return True if `dependency` is a direct dependency of `join` and has unmerged commits.
 
-        A join task only groups dependencies, so it passes on the work of its direct dependencies.
+        A join task only groups dependencies. The tasks that wait for it must merge such commits themselves.
         """
         if dependency.task is None or dependency.state not in (State.DONE, State.LANDING):
             return False

@@ -1,4 +1,8 @@
-"""Determine a dependency's current state by following its retries, review rounds and merge task."""
+"""Find out whether a dependency is unfinished, failed, being merged or merged.
+
+The dependency's own task is not enough to tell: it may have been retried or returned for changes, and a
+separate task merges its branch.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies 
 
 
 class State(Enum):
-    """The state of a dependency's work. `LANDING` means being merged, and `LANDED` means merged."""
+    """How far a dependency has progressed. `LANDING` is being merged, and `LANDED` is merged."""
 
     LANDED = auto()
     DONE = auto()  # without a landing
@@ -40,12 +44,15 @@ class Dependency:
 
     @property
     def deciding(self) -> TaskView | None:
-        """The task that determines the dependency's state: its merge task if any, otherwise `task`."""
+        """The task that merges the dependency's branch if there is one, and otherwise `task`."""
         return self.landing or self.task
 
     @property
     def retry_id(self) -> str | None:
-        """The id of the task to requeue after a failure, or None if the failure is final."""
+        """The id to pass to `tessera retry` if this dependency has failed.
+
+        None if a retry is not possible, as when a person refused the merge.
+        """
         if self.deciding is None:
             return self.task_id
         return None if self.deciding.state == "done" else self.deciding.task_id
@@ -78,10 +85,9 @@ def resolve(store: Tessera, task_id: str) -> Dependency | None:
 
 
 def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
-    """Return the commit that merging a dependency's pull request created on the target branch.
+    """Return the commit on the target branch in which a dependency's pull request was merged.
 
-    Return None unless the dependency was merged through a pull request. After a squash or rebase, the result
-    may not refer to the task's own commit.
+    Return None if the dependency was not merged through a pull request.
     """
     if dependency.state is not State.LANDED or dependency.landing is None:
         return None
@@ -92,8 +98,8 @@ def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
     """Return the current state of each dependency of the leased task.
 
-    A join task only groups other tasks. Each finished join is followed in the list by those members whose
-    work was still unmerged when the join finished.
+    A dependency may be a join task, which stands for a group of tasks. The list then also includes the tasks
+    of that group that were still unmerged when the join finished.
     """
     states = {given.task_id: given.state for given in lease.dependencies}
     found: dict[str, Dependency] = {}
@@ -122,7 +128,7 @@ def is_join(dependency: Dependency) -> bool:
 def results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
     """Yield the latest result of each dependency of the leased task.
 
-    The result has no output if the dependency failed or could not be merged.
+    `Outcome.output` is None if the dependency failed or could not be merged.
     """
     given = {outcome.task_id: outcome for outcome in lease.dependencies}
     for dependency in of_lease(store, lease):
@@ -138,7 +144,7 @@ def results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
 
 
 def subtask_results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
-    """Yield the result of each subtask. The result has no output if the subtask's merge failed."""
+    """Yield the result of each subtask. `Outcome.output` is None if the subtask's merge failed."""
     for child in lease.children:
         subtask = resolve(store, child.task_id) if child.state == "done" else None
         has_failed = subtask is not None and subtask.state is State.FAILED

@@ -32,7 +32,10 @@ class Address:
         except ValueError:
             raise invalid from None
         if "@" in parts.netloc:
-            raise ValueError("`url` must not contain a login: remove it, and name a variable in `token_env`")
+            raise ValueError(
+                "`url` must not contain a login: remove it, and set `token_env` to the name of the"
+                " environment variable that holds the token"
+            )
         path = _PATH.fullmatch(parts.path.rstrip("/").removesuffix(".git"))
         is_host = re.fullmatch(r"[\w.:-]+", name)
         if parts.scheme not in _DEFAULT_PORTS or not is_host or not path or parts.query or parts.fragment:

@@ -1,8 +1,6 @@
 """A client for a forge's REST API: pagination, conditional requests, redirects and errors.
 
-A full last page is never cached: its ETag would stay the same when another page is added, and the new page
-would be missed. Only the query string of a `Link` header is followed, so that pagination cannot send the
-token to another host.
+Pagination uses only the query string of a `Link` header, so it cannot send the token to another host.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ def check(settings: config.Forge, env: Mapping[str, str]) -> Iterator[str]:
 
     Raise `InvalidRequest` if the token is missing or lacks a required permission.
 
-    An unreachable forge causes only a warning, because a running swarm would wait for it too.
+    An unreachable forge causes only a warning, because the swarm can start and retry later.
     """
     token = tokens.find(settings, env)
     with closing(_adapter(settings, token, real_runtime())) as forge:

@@ -66,7 +66,7 @@ class Permission(Struct):
 
     @property
     def may_push(self) -> bool:
-        """True if the role includes write access."""
+        """True if this permission level allows pushing to the repository."""
         return self.permission in ("write", "maintain", "admin", "owner")
 
 
@@ -146,7 +146,7 @@ _VERDICTS: Final[dict[str, Literal["approved", "changes_requested", "commented"]
 
 
 class Review(Authored, kw_only=True):
-    """A pull request review. The API also returns drafts and review requests in this form."""
+    """A pull request review. It may also be an unsubmitted draft, or only a request for a review."""
 
     state: str
     commit_id: str | None = None

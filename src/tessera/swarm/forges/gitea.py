@@ -125,7 +125,10 @@ class Gitea(RestForge):
         return [comment.converted(comment.position or comment.original_position) for comment in found]
 
     def _with_job(self, check: Check, commit: str) -> Check:
-        """Make the link of an Actions job absolute. If the job has failed, look up its id."""
+        """Complete a check that comes from Gitea Actions, by making its URL absolute.
+
+        A failed check also gets its `job_id`, which is needed to download the log.
+        """
         if (page := self._job_page(check)) is None:
             return check
         check = replace(check, url=urljoin(self._settings.address.root, check.url))
@@ -144,9 +147,9 @@ class Gitea(RestForge):
         return check
 
     def _job_page(self, check: Check) -> re.Match[str] | None:
-        """Match the URL of `check` if it links to an Actions job on this Gitea server.
+        """Return a regex match with the run number if `check` links to a Gitea Actions job.
 
-        Return None for any other URL, even if an external CI service uses the same path format.
+        Return None for any other URL, including the URLs of other servers.
         """
         is_own = check.url.startswith(("/", f"{self._settings.address.root}/"))
         return _JOB_PAGE.search(check.url) if is_own else None

@@ -1,7 +1,8 @@
-"""Find out who may push to a Gitea repository. Gitea tells only administrators directly.
+"""Find out who may push to a Gitea repository.
 
-Other accounts can read the list of possible assignees, but that list includes members of read-only teams as
-well as writers. An assignee is therefore trusted only if team or ownership data confirms write access.
+Only administrators can query another account's permissions. Other tokens can list the possible assignees, but
+that list includes members of read-only teams. An assignee is therefore trusted only if team or ownership data
+confirms write access.
 """
 
 from __future__ import annotations

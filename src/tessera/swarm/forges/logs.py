@@ -19,10 +19,7 @@ _GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
 
 
 def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
-    """Return the last `chars_max` characters of a CI log, ending at the last failed step.
-
-    Timestamps and escape sequences are removed. Memory use does not depend on the log's size.
-    """
+    """Return up to `chars_max` characters of a CI log, leading up to the last failed step."""
     recent: deque[str] = deque()
     chars = 0
     failure: list[str] = []

@@ -53,7 +53,7 @@ class Issue(Struct, frozen=True):
 
 
 class IssueLink(Struct, frozen=True):
-    """An issue that blocks another one."""
+    """A reference to an issue that another issue depends on."""
 
     repository: str  # OWNER/NAME
     number: int
@@ -193,7 +193,11 @@ class Forge(Protocol):
         """Return a pull request's reviews, oldest first."""
 
     def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
-        """Merge a pull request if it is still at `head` and meets the rules, or raise `MergeRefused`."""
+        """Merge pull request `number`.
+
+        Raise `MergeRefused` if its branch has moved from the commit `head`, or if it has conflicts or fails
+        the branch protection rules.
+        """
 
     def close(self) -> None:
         """Close the connections."""

@@ -1,4 +1,4 @@
-"""Remove quotations of untrusted accounts from a trusted account's comment.
+"""Remove quoted text from a comment if an untrusted account originally wrote that text.
 
 A forge's "Quote reply" copies a whole comment, which would otherwise pass untrusted text on to agents.
 """
@@ -17,7 +17,7 @@ _MARKS: Final = re.compile(r"[\W_]+")
 
 
 def without_untrusted(reply: Comment, others: Sequence[Comment], is_trusted: Callable[[str], bool]) -> str:
-    """Return a reply's text without its quotations from earlier comments of untrusted accounts."""
+    """Return the body of `reply`, without any text it quotes from untrusted comments in `others`."""
 
     def replaced(quotation: re.Match[str]) -> str:
         longest = max(map(_letters, quotation[0].splitlines()), key=len)

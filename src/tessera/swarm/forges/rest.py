@@ -35,7 +35,7 @@ BODY_CHARS_MAX: Final = 65_000
 
 
 class RestForge(ABC):
-    """The base of the adapters. `Forge` documents the methods."""
+    """The base class of the GitHub and Gitea clients, which implement the `Forge` protocol."""
 
     _ISSUE_FILTER: Query
     _DEPENDENCIES: str
@@ -221,10 +221,10 @@ class RestForge(ABC):
         return self._client.get(self._path, documents.Repository)
 
     def _configured_name(self, repository: str) -> str:
-        """Return the configured OWNER/NAME if `repository` refers to this repository.
+        """Normalize an OWNER/NAME from the API, so that it can be compared with `self.repository`.
 
-        Case is ignored, and a renamed repository's new name also matches. Any other name is returned
-        unchanged.
+        The API may report this repository in a different case, or under a new name after a rename. The names
+        of other repositories are returned unchanged.
         """
         name = repository.lower()
         is_same = name == self.repository.lower() or name == self._repository().full_name.lower()
@@ -232,7 +232,7 @@ class RestForge(ABC):
 
 
 def first_match(pulls: Iterable[documents.PullRequest], branch: str, into: str) -> PullRequest | None:
-    """Return the first pull request from one branch of the repository into another."""
+    """Return the first of `pulls` that merges `branch` into `into`, ignoring those from forks."""
     own = (pull.converted() for pull in pulls if not pull.is_from_fork)
     return next((pull for pull in own if (pull.branch, pull.into) == (branch, into)), None)
 

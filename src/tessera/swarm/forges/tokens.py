@@ -37,8 +37,8 @@ def removed(
 ) -> dict[str, str]:
     """Return a copy of `env` without the forge's tokens.
 
-    The token variables are dropped. So is any variable whose value contains a token, where the tokens are
-    read from the environment `source`.
+    Drop the variables that hold tokens, such as `GH_TOKEN`, and any other variable whose value contains a
+    token. The tokens to look for are read from the environment `source`.
     """
     names = variables(settings) if settings else ()
     values = [value for name in names if len(value := source.get(name, "").strip()) >= TOKEN_CHARS_MIN]

@@ -33,19 +33,20 @@ _SANDBOXED: Final = "sandboxed"
 
 
 class AgentRepository:
-    """The git directory to which a worktree's `.git` file points.
+    """The git directory that an agent sees in its worktree. Tessera treats its contents as untrusted.
 
     Attributes:
         path: The git directory.
         provided: A directory with the settings and ignore rules that Tessera provides. It is read-only in a
             sandbox.
-        ignore_file: The ignore rules of this worktree, which apply to Tessera's commands too.
+        ignore_file: The worktree's ignore rules. Tessera also obeys them when it commits the agent's work.
     """
 
     def __init__(self, clone: Clone, path: Path, trusted: Path) -> None:
-        """Refer to the agent's git directory at `path`.
+        """Wrap the agent's git directory at `path`, without creating it.
 
-        `trusted` is the worktree's second git directory, which only Tessera writes to.
+        The agent can tamper with `path`, so Tessera keeps a separate git directory for the same worktree at
+        `trusted`.
         """
         self.path = path
         self.provided = trusted / "tessera-provided"
@@ -61,7 +62,7 @@ class AgentRepository:
     def create(self) -> None:
         """Set up the agent's git directory: config, ignore rules, refs, hooks and borrowed objects.
 
-        HEAD and the index are left to `Exchange`. Existing settings and commits are kept.
+        Existing settings and commits are kept. The caller must write HEAD and the index.
         """
         self.path.mkdir(parents=True, exist_ok=True)
         (self.provided / "objects").mkdir(parents=True, exist_ok=True)
@@ -83,9 +84,10 @@ class AgentRepository:
         self.refresh()
 
     def refresh(self, keep: Iterable[str] = ()) -> None:
-        """Copy the private clone's refs and the user's hooks and attributes into this git directory.
+        """Update the agent's git directory with the current refs, hooks and `info/` files.
 
-        The checked-out branch and the refs in `keep` are not overwritten.
+        They are copied from Tessera's private clone and the user's repository. The checked-out branch and the
+        refs in `keep` are not overwritten.
         """
         clone = self._clone
         refs = clone.git.refs()
@@ -142,7 +144,7 @@ class AgentRepository:
         return [*readable, *filter(None, [clone.git_crypt_keys()])], [self.path]
 
     def borrow(self, objects: Path) -> None:
-        """Let this worktree's sandbox read `objects`, the directory that a submodule borrows from."""
+        """Let the sandbox read `objects`, a directory outside it that holds a submodule's git objects."""
         with suppress(FileExistsError):
             (self.provided / f"borrowed-{hashlib.sha256(bytes(objects)).hexdigest()}").symlink_to(objects)
 
@@ -180,7 +182,7 @@ class AgentRepository:
         return next((name for file, name in _OPERATIONS.items() if os.path.lexists(self.path / file)), None)
 
     def forget_operations(self) -> None:
-        """Remove the state of unfinished operations. Commits and files stay."""
+        """Make git forget any unfinished rebase, cherry-pick, revert or bisect. Keep commits and files."""
         for name in (*_OPERATIONS, "REVERT_HEAD", "SQUASH_MSG"):
             untrusted_files.remove(self.path, name)
 

@@ -43,9 +43,10 @@ class Branches:
         return git.resolve(commit) is not None and bool(git.refs("--count=1", f"--contains={commit}"))
 
     def publish(self, branch: str, commit: str) -> str:
-        """Point a branch in the user's repository at a commit of the clone, and return the branch's name.
+        """Copy `commit` from Tessera's private clone to `branch` in the user's repository.
 
-        If the user has checked out that branch or committed on it, a new name is used.
+        Return the name of the branch. If the user has checked out `branch` or committed on it, a new branch
+        with a suffix is created instead.
         """
         git = self._checkout.git
         current = git.resolve(HEADS + branch)
@@ -58,9 +59,9 @@ class Branches:
         return branch
 
     def delete(self, branch: str, *, if_part_of: str) -> bool:
-        """Delete a branch if the commit `if_part_of` contains it. Return True if the branch is gone.
+        """Delete `branch`, provided that it is fully merged into the commit `if_part_of`.
 
-        A branch that is checked out stays.
+        A checked-out branch is kept. Return True if the branch is gone.
         """
         is_gone = True
         for git in (self._checkout.git, self._clone.git):

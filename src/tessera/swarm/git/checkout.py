@@ -28,10 +28,10 @@ _OWN_LOCKS: Final = (
 
 
 class Checkout:
-    """The git working tree that contains a directory."""
+    """The user's git checkout: its location, branches and linked worktrees."""
 
     def __init__(self, directory: Path, *, create_first_commit: bool = False) -> None:
-        """Find the checkout.
+        """Find the checkout that contains `directory`.
 
         Raise `InvalidRequest` if git is missing or too old, if `directory` is not in a working tree, or if
         the repository has no commit and `create_first_commit` is false.

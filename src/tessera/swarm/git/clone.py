@@ -45,12 +45,13 @@ _ALWAYS_IGNORED: Final = b"\nnohup.out\n"
 
 
 class Clone:
-    """A bare repository in the checkout's state directory, with its own copy of all objects.
+    """Tessera's private, bare clone of the user's repository. Agents' worktrees belong to it.
 
     Attributes:
         user_settings: All git settings that applied in the checkout at the last refresh.
         format_settings: The settings that describe the repository's format and its file system.
-        inherited_config: A config file with the user's settings that an agent's git would not find by itself.
+        inherited_config: A config file that passes the checkout's repository-specific git settings on to
+            agents.
         lfs_store: The user's Git LFS directory.
     """
 
@@ -78,9 +79,9 @@ class Clone:
         return (self.state / state_directory.SANDBOX_FILE).exists()
 
     def refresh(self) -> None:
-        """Copy the user's current settings, branches and tags, so that agents see them.
+        """Copy the user's current git config, branches and tags into the clone, for agents to see.
 
-        Tessera itself never reads these copies of branches, so a failure to update them is harmless.
+        A failure to copy the branches and tags is ignored, because Tessera itself never reads the copies.
         """
         skipped = [f"^{prefix}*" for prefix in TASK_BRANCHES] + [f"^{HEADS}tessera"]
         with locked(self.state / "clone.lock"):
@@ -114,10 +115,7 @@ class Clone:
         return content_of(self._checkout.root / os.path.expanduser(name))
 
     def used_by_git(self, names: Iterable[str]) -> list[str]:
-        """Return the paths in `names` that git would execute or read settings from when Tessera runs it.
-
-        Examples are filter scripts and included config files. Paths are relative to the user's checkout.
-        """
+        """Return the paths in `names` that the user's git configuration executes or loads."""
         root, entries = self._checkout.root, _config(self._checkout.git)
         files = [root / ".lfsconfig"]
         for _, origin, (key, value) in entries:
@@ -142,7 +140,7 @@ class Clone:
         return files_in(self._checkout.common_dir / "hooks")
 
     def git_crypt_keys(self) -> Path | None:
-        """Return the directory of the user's git-crypt keys. git-crypt looks for it in each git directory."""
+        """Return the directory with the user's git-crypt keys, or None if there is none."""
         candidates = (self._checkout.git_dir / "git-crypt", self._checkout.common_dir / "git-crypt")
         return next((path for path in candidates if path.is_dir()), None)
 
@@ -216,8 +214,8 @@ class Clone:
     def _write_config(self, local: list[Setting]) -> None:
         """Rewrite the clone's git config so that it holds only Tessera's settings.
 
-        In earlier releases, agents could add settings to this file. Those settings are saved with each
-        existing worktree.
+        In earlier releases, agents could add settings to this file. Any such settings are moved to a file in
+        each existing worktree's git directory, so that its agent keeps them.
         """
         includes = [("include.path", name) for name in (_INHERITED_CONFIG, _OWN_CONFIG)]
         kept = [*includes, *self.format_settings, ("extensions.worktreeconfig", "true")]
@@ -234,7 +232,7 @@ class Clone:
 
 
 def _config(git: Git) -> list[tuple[str, str, Setting]]:
-    """Return the scope, the file, and the key and value of every setting of a repository."""
+    """Return every git setting of a repository as `(scope, origin, (key, value))`."""
     fields = git.fields("config", "--list", "-z", "--show-scope", "--show-origin")
     entries = (entry.partition("\n") for entry in fields[2::3])
     pairs = [(key, value if has_value else "true") for key, has_value, value in entries]

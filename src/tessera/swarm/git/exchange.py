@@ -69,10 +69,10 @@ class Exchange:
         return ref_files.head_ref(self._own) or (HEADS + branch if branch else None)
 
     def synchronize(self) -> None:
-        """Sync HEAD, the task's branch and the index between the agent's and Tessera's git directories.
+        """Copy changes to HEAD, the task's branch and the index between the agent and Tessera.
 
-        If nothing has changed, this only reads a few small files. If the agent's new commits are invalid,
-        discard them and raise `GitError`. The working files are kept, and the next call does not raise again.
+        Each has its own git directory for the worktree. If the agent's new commits have missing or corrupt
+        objects, discard those commits and raise `GitError`. The working files are kept.
         """
         with locked(self._own / "tessera-exchange.mutex"):
             stored, record = content_of(self._own / RECORD), _Record()
@@ -88,8 +88,8 @@ class Exchange:
                     file.write(content)
         if problem:
             raise GitError(
-                "the worktree's new commits are invalid, so Tessera dropped them. Their changes are still"
-                f" in the worktree's files: {problem}"
+                f"the worktree's new commits are invalid, so Tessera dropped them: {problem}\n"
+                "Their changes are still in the worktree's files."
             )
 
     def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
@@ -152,10 +152,10 @@ class Exchange:
             untrusted_files.move_into(self._agent.path, "index", directory / "index")
 
     def _receive_index(self) -> bool:
-        """Copy the entries of the agent's git index into Tessera's index.
+        """Copy what the agent has staged into the git index that Tessera keeps for this worktree.
 
-        Return False if the agent's index is missing or invalid. The index file itself is never reused,
-        because it could contain forged cached trees or paths such as `../file`.
+        Return False if the agent's index is missing or invalid. Entries are copied one by one, because the
+        agent could have tampered with its index file, for example by adding the path `../file`.
         """
         copy = self._own / "tessera-agents-index"
         ours = self._entries(self._own / "index")
@@ -217,10 +217,7 @@ def copy_index(git_dir: Path, destination: Path) -> bool:
 
 
 def _items(git_dir: Path, common_dir: Path, ref: str | None) -> dict[str, str | None]:
-    """Read the items that are synced between git directories: `ref`, HEAD and the merge state.
-
-    If HEAD is on a branch other than `ref`, it is reported as detached.
-    """
+    """Read the values of `ref`, HEAD and the `MERGE_*` files from a git directory."""
     items = {ref: ref_files.resolve(common_dir, ref)} if ref else {}
     is_on_branch = ref is not None and ref_files.head_ref(git_dir) == ref
     items["HEAD"] = f"{SYMBOLIC}{ref}" if is_on_branch else ref_files.head_commit(git_dir)

@@ -37,7 +37,7 @@ def receive(
         quarantine: A directory that only Tessera can write. The agent's object files are copied here, and
             kept for the next call.
         wanted: Revisions in the form `ID^{TYPE}`.
-        known: Commits that the clone has. They only shorten the search.
+        known: Commits that the clone already has, so that git can skip their history.
 
     Raises:
         InvalidObjects: An object is missing, corrupt or malformed. The clone is unchanged.

@@ -4,8 +4,8 @@ Git checks a path and then opens it. In between, a process in the worktree could
 symbolic link. While such processes may be running, git therefore works on a mirror: a hard-linked copy of the
 worktree that no sandbox can reach.
 
-Sandboxing git would not be enough, because a link could still lead git into its own config. Pausing the
-processes would not be enough either, because they can set a timer that sends SIGCONT.
+Two simpler defenses would fail. A sandboxed git can still write its own config, so a link could redirect a
+write there. A paused process can resume itself with a timer that sends SIGCONT.
 """
 
 from __future__ import annotations
@@ -40,7 +40,11 @@ _Listing = dict[bytes, int]  # the inode number of each path, with parents first
 
 
 class Mirror:
-    """A hard-linked copy of a worktree, which git uses while untrusted processes are running."""
+    """A private, hard-linked copy of a worktree, in which Tessera can run git safely.
+
+    In the real worktree, an agent's process could swap a directory for a symlink while git runs, and so make
+    git access files outside the sandbox.
+    """
 
     def __init__(self, worktree: Path, path: Path, git_dir: Path) -> None:
         self._worktree = worktree
@@ -50,16 +54,19 @@ class Mirror:
         self._lock = git_dir / "tessera-mirror.mutex"
 
     def use_during(self, identities: Iterable[str]) -> None:
-        """Use the mirror for as long as any of these processes, given as `PID:START`, is running."""
+        """Make git run in a private copy of the worktree until the given untrusted processes exit.
+
+        Each of `identities` is a process id and start time, as `PID:START`.
+        """
         with suppress(FileNotFoundError), self._processes.open("a") as file:
             file.write("".join(f"{identity}\n" for identity in identities))
 
     @contextmanager
     def files_for(self, command: str, directory: Path) -> Iterator[Path]:
-        """Context manager that yields the directory in which to run the git subcommand `command`.
+        """Context manager that yields a safe directory in which to run the git subcommand `command`.
 
-        This is normally `directory` itself. While untrusted processes are running, it is the matching
-        directory in the worktree's hard-linked copy, and git's changes are copied back on exit.
+        This is normally `directory` itself. While an agent's processes are running and could tamper with it,
+        a private hard-linked copy is yielded instead. Git's changes are copied back on exit.
         """
         if command in _IGNORE_FILES:
             yield directory
@@ -90,7 +97,7 @@ class Mirror:
         return any(started(int(pid)) == start for pid, _, start in identities)
 
     def _update(self) -> _Listing:
-        """Update the hard-linked copy to match the worktree. Return each copied path's inode number."""
+        """Update the mirror directory to match the worktree. Return each path's inode number."""
         self._path.mkdir(parents=True, exist_ok=True)
         wanted, present = _listing(self._worktree), _listing(self._path)
         for name in reversed(list(present)):
@@ -121,7 +128,7 @@ class Mirror:
         return None
 
     def _copy_back(self) -> None:
-        """Apply the changes that git made in the hard-linked copy to the real worktree.
+        """Copy the changes that git made in this mirror back to the real worktree.
 
         Git replaces files instead of editing them, so a changed file is recognized by its new inode number.
         """

@@ -40,10 +40,11 @@ def automatic_merge_message(subject: str, tree: str) -> str:
 
 
 def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *since: str) -> list[str]:
-    """Return the ancestors of `commit` whose changes reached `tip` only through a squash or rebase.
+    """Return the ancestors of `commit` that were already squashed or rebased into `tip`.
 
-    The caller must treat these as merged, or they would conflict with their own copies. The candidates are
-    `includes` (other tasks' commits that `commit` builds on) and Tessera's automatic merges of those commits.
+    Git does not know that they are merged, so merging `commit` could report false conflicts. `includes` lists
+    the other tasks' commits that `commit` builds on. Only those commits, and the merge commits that combine
+    them, are considered.
     """
     replaced = replacements(git, tip, *since) if includes else {}
     parts = [part for part in includes if part in replaced and git.is_ancestor(part, commit)]

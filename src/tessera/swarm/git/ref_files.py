@@ -43,9 +43,9 @@ def head_commit(git_dir: Path) -> str | None:
 
 
 def loose_commit(git_dir: Path, revision: str) -> str | None:
-    """Resolve `HEAD` or `refs/heads/NAME` to a commit id, using only loose ref files.
+    """Resolve `HEAD` or `refs/heads/NAME` to a commit id by reading the ref's own file.
 
-    Return None if the ref is packed, missing or invalid.
+    Return None if that file is missing or invalid. `packed-refs` is not consulted.
     """
     value = text(git_dir, "HEAD") if revision == "HEAD" else SYMBOLIC + revision
     if value and value.startswith(SYMBOLIC):

@@ -1,8 +1,9 @@
 """Fetch from and push to the git remote that a swarm uses.
 
 Fetches and pushes run in the user's repository, so credentials, URL rewrites and Git LFS work as they do for
-the user. Finished work travels between machines as `refs/tessera/finished/COMMIT`. These refs are not
-branches, so they start no CI run and appear in no branch list.
+the user. If a swarm runs on several machines, they share agents' commits by pushing them to
+`refs/tessera/finished/COMMIT`. These refs are not branches, so they start no CI run and appear in no branch
+list.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class Remote:
     """A remote of the user's repository, given by name or by URL."""
 
     def __init__(self, checkout: Checkout, clone: Clone, name: str) -> None:
-        """Raise `InvalidRequest` if `name` is neither a configured remote nor a URL or path."""
+        """Use the remote `name`. Raise `InvalidRequest` unless it is a git remote, a URL or a path."""
         self.name = name
         self._checkout = checkout
         self._clone = clone
@@ -131,9 +132,10 @@ class Remote:
         return newest
 
     def explain_dropped_commit(self, branch: str, commit: str) -> str:
-        """Return advice on removing local commits that a force push removed from the remote branch.
+        """Return a message that tells the user how to catch up after a force push to the remote.
 
-        `commit` is the newest of those commits.
+        The user's local `branch` still has commits that the force push dropped. `commit` is the newest of
+        them.
         """
         return (
             f"it has commits that were removed from {branch} on {self.label}. To remove them here too, run:"
@@ -148,7 +150,7 @@ class Remote:
             self._git.succeeds("update-ref", tracking, commit, current)
 
     def push_work(self, commit: str) -> None:
-        """Push the commit that an agent submitted to a hidden ref, so other machines can fetch it."""
+        """Push an agent's commit to `refs/tessera/finished/`, so that other machines can fetch it."""
         with _hiding_credentials():
             self._push_lfs_files(commit)
             self._push("--", self.name, f"{commit}:{WORK_REFS}{commit}")
@@ -160,13 +162,13 @@ class Remote:
         return self._clone.import_commit(commit)
 
     def delete_work(self, commits: Collection[str]) -> None:
-        """Delete the remote's hidden refs for `commits` once they are merged. Failures are ignored."""
+        """Delete the refs of `commits` under `refs/tessera/finished/` on the remote. Ignore failures."""
         refspecs = [f":{WORK_REFS}{commit}" for commit in commits]
         if refspecs:
             self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
 
     def delete_branch(self, branch: str, commit: str) -> None:
-        """Delete a branch if it is still at a commit. A failure only leaves the branch behind."""
+        """Delete `branch` on the remote, provided that it still points to `commit`. Ignore failures."""
         lease = f"--force-with-lease={HEADS}{branch}:{commit}"
         self._git.succeeds(*_PUSH, lease, "--", self.name, f":{HEADS}{branch}", timeout=NETWORK_SECONDS)
         with locked(self._clone.state / "fetch.lock"):

@@ -20,7 +20,10 @@ from tessera.swarm.git.worktrees import Worktrees
 
 
 class Repository:
-    """The user's checkout with its private clone, branches, worktrees and optional remote."""
+    """A swarm's access to git: the user's checkout, Tessera's own clone, and the remote, if any.
+
+    `branches` and `worktrees` manage the agents' branches and worktrees.
+    """
 
     def __init__(
         self,
@@ -31,9 +34,10 @@ class Repository:
     ) -> None:
         """Open the checkout that contains `directory`, and create its private clone if necessary.
 
-        `say` receives messages for the user. The credentials of `forge` are hidden from agents, and `forge`
-        defaults to the forge in the checkout's `swarm.toml`. Raise `InvalidRequest` if the checkout is
-        unusable.
+        `say` receives messages for the user. `forge` is the hosting service, whose credentials are hidden
+        from agents. By default it is read from `swarm.toml`.
+
+        Raise `InvalidRequest` if the checkout is unusable.
         """
         self.landing = landing or Landing()
         self.uses_pull_requests = uses_pull_requests(forge)  # then unpushed commits are never used
@@ -110,8 +114,8 @@ class Repository:
     def replaces_remote(self, local: str, remote: str) -> bool:
         """Return True if the local target branch should be force-pushed over the remote branch.
 
-        This requires `force` under `[landing]`, and that the remote has only commits that the user has since
-        rewritten locally.
+        This needs `force = true` under `[landing]`. Every commit on the remote branch must also have been on
+        the local branch at some time, so that no one else's work is lost.
         """
         git = self.checkout.git
         if not self.landing.force or git.is_ancestor(remote, local):

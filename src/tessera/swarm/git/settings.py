@@ -95,10 +95,7 @@ def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) ->
 
 
 def words_of_command(key: str, value: str) -> list[str]:
-    """Return the words that might be file paths in a git setting whose value is a command.
-
-    Return an empty list if `key` is not a setting that git executes.
-    """
+    """Split the command in a git setting's `value` into words that might be file paths."""
     kinds = (_FILTER, _MERGE_DRIVER, _PROGRAM, _COMMAND, _CREDENTIAL_HELPER, _TRANSFER)
     if not any(kind.fullmatch(key) for kind in kinds):
         return []

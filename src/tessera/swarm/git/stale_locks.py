@@ -38,9 +38,10 @@ def remove(locks: Iterable[Path], directories: Sequence[Path]) -> bool:
 
 
 def may_be_held(lock: Path, written_at: float, directories: Sequence[Path]) -> bool:
-    """Return True if a process has the file open, or a git process older than the file is still running.
+    """Return True if a process may still own the git lock file `lock`.
 
-    Git closes a lock file, but keeps the lock, while an editor or a hook runs.
+    The owner could be a process that has the file open. It could also be any older git process in
+    `directories`, because git can hold a lock without keeping the file open.
     """
     for process in psutil.process_iter():
         with suppress(psutil.Error, OSError):  # the process has exited or belongs to another user

@@ -1,7 +1,6 @@
 """Find the directory in which Tessera keeps a checkout's private clone, worktrees and caches.
 
-The checkout's git directory records the state directory's name, so the state follows a checkout that is
-moved. The state directory records the checkout's location, so a copy of the checkout gets its own state.
+A checkout that is moved keeps its state directory. A copy of a checkout gets a new one.
 """
 
 from __future__ import annotations

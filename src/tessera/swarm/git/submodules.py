@@ -1,6 +1,7 @@
 """Submodules and nested repositories. A branch records only a commit id for each, and none of their files.
 
-An agent can write a nested repository's config, so git never runs in one. Its files are read as data.
+Tessera never runs git with a nested repository's config, because an agent could edit that config to make git
+execute any command. It reads the repository's files directly instead.
 """
 
 from __future__ import annotations
@@ -49,8 +50,8 @@ def check_out(worktree: Worktree, base: str) -> str | None:
     Existing files in the submodule directories are deleted first. The caller must ensure that no process is
     running in the worktree.
 
-    If the checkout fails and the branch has changed a submodule since `base`, return a message that blames an
-    unfetchable submodule commit. Otherwise return None.
+    If `git submodule update` fails and the branch has changed a submodule since `base`, return an error
+    message for the agent. Other failures are ignored. Return None if there is nothing to report.
     """
     if not os.path.lexists(worktree.path / FILE):
         return None
@@ -73,7 +74,7 @@ def check_out(worktree: Worktree, base: str) -> str | None:
 
 
 def _hand_over(worktree: Worktree, name: str) -> None:
-    """Give the agent its own copy of a submodule's git directory, to protect Tessera's original."""
+    """Give the agent its own copy of a submodule's git directory, so it cannot alter Tessera's."""
     source = _git_dir(worktree, name)
     if source is None or not source.is_relative_to(worktree.git_dir):
         return
@@ -117,9 +118,10 @@ def _git_dir(worktree: Worktree, name: str) -> Path | None:
 
 
 def _has_work(worktree: Worktree, name: str, *, commits: bool) -> bool:
-    """Return True if a nested repository has uncommitted changes, has no commit, or is not checked out.
+    """Return True if the nested repository `name` may have uncommitted changes.
 
-    With `commits`, also return True if it has commits that no remote has.
+    A repository whose HEAD cannot be read is assumed to have some. With `commits`, unpushed commits count
+    too.
     """
     source = _git_dir(worktree, name)
     if source is None or (head := ref_files.head_commit(source)) is None:

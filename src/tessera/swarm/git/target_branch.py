@@ -68,7 +68,7 @@ class TargetBranch:
         return None
 
     def fast_forward(self, before: str, after: str) -> str | None:
-        """Move the branch between two commits of the user's repository.
+        """Fast-forward the user's target branch from the commit `before` to the commit `after`.
 
         If that is not possible, change nothing and return the reason.
         """
@@ -157,7 +157,7 @@ def _restore_files(git: Git, move: Move) -> None:
 
 
 def _is_prefix_of(git: Git, file: Path, blob: str) -> bool:
-    """Return True if a file contains a blob, or the beginning of it."""
+    """Return True if `file` is a complete or partly written copy of the git object `blob`."""
     if file.is_dir() and not file.is_symlink():
         return False
     written = os.fsencode(file.readlink()) if file.is_symlink() else file.read_bytes()

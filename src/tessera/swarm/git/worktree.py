@@ -60,7 +60,8 @@ class Worktree:
             place for Tessera's notes about the worktree.
         agent: The separate git directory for the agent and other untrusted commands.
         git: Runs Tessera's git commands, and syncs their commits and index with `agent`.
-        mirror: A hard-linked copy of the files, which `git` uses while untrusted processes are running.
+        mirror: A private copy of the files. Tessera runs git there while an agent's processes could tamper
+            with `path`.
         private: The directory for this worktree's private data, including `agent` and `mirror`.
     """
 
@@ -94,7 +95,7 @@ class Worktree:
             raise GitError(f"cannot access the repository of the worktree {self.path}: {error}") from error
 
     def configure(self, *, is_sandboxed: bool) -> None:
-        """Give the worktree's commands the user's git settings. In a sandbox they get no credentials."""
+        """Pass the user's git settings on to the agent. With `is_sandboxed`, leave out credentials."""
         self.synchronize()
         self.agent.configure(is_sandboxed=is_sandboxed)
 
@@ -108,7 +109,10 @@ class Worktree:
         self.agent.refresh(keep=filter(None, [self._exchange.branch_ref()]))
 
     def discard_agent(self) -> None:
-        """Remove the agent's repository with all its settings and commits. No process may be using it."""
+        """Delete the agent's git directory, with all its settings and commits.
+
+        The caller must first stop every process that uses the directory.
+        """
         (self.git_dir / exchange.RECORD).unlink(missing_ok=True)
         for directory in (self.agent.path, self.agent.provided, self.git_dir / exchange.QUARANTINE):
             state_directory.remove_tree(directory)
@@ -167,7 +171,7 @@ class Worktree:
             (self.git_dir / _REAL_HEAD).unlink()
 
     def recover_head(self) -> None:
-        """Check out the task's branch again if a crash left HEAD temporarily pointing at its base."""
+        """Check out the task's branch again if a crash inside `staged_since` left HEAD detached."""
         if ref := content_of(self.git_dir / _REAL_HEAD).decode():
             self.git.run("symbolic-ref", "HEAD", ref)
             self.git.run("read-tree", "--reset", "-u", "HEAD")
@@ -209,8 +213,8 @@ class Worktree:
     def stage(self, *, new_files: bool = True) -> None:
         """Stage the agent's changes.
 
-        Files that only the setup command changed are skipped. So are files that git reports as modified only
-        because of line-ending rules.
+        Changes made by the setup command are skipped. Files that merely look modified because of line-ending
+        rules are skipped too.
         """
         self._mark_generated()
         self._reveal_hidden_files()
@@ -245,8 +249,8 @@ class Worktree:
     def commit(self, message: str, *, sign: bool = False, amend: bool = False) -> bool:
         """Commit what is staged, without hooks. Return False if there was nothing to commit.
 
-        If signing fails, the commit is made unsigned so that no work is lost. When signing is required, the
-        merge worker never adds an unsigned commit to the target branch.
+        If signing fails, commit without a signature so that no work is lost. The merge worker later replaces
+        such commits with signed ones if signing is required.
         """
         if not (amend or self.is_merging() or self.staged_files()):
             return False
@@ -261,10 +265,9 @@ class Worktree:
     def generating(self) -> Iterator[None]:
         """Context manager that excludes the file changes made inside the `with` block from commits.
 
-        Use it around a setup command. New files become ignored in this worktree. Changes to tracked files,
-        such as a rewritten lock file, are left out unless the file changes again. Earlier uncommitted work is
-        not affected. If this process is killed inside the block, the next `generating` or `stage` records the
-        changes.
+        Use it around a setup command. New files become git-ignored in this worktree. A changed tracked file,
+        such as a lock file, is left out unless it changes again. Earlier uncommitted work is not affected.
+        The changes are excluded even if this process is killed inside the block.
         """
         if self.is_empty():  # with a repaired link, it would look as if an agent had deleted every file
             self.path.mkdir(parents=True, exist_ok=True)
@@ -357,8 +360,8 @@ class Worktree:
     def _unnormalized(self, modified: list[str]) -> list[str]:
         """Return the files in `modified` that are in fact byte-for-byte identical to the index.
 
-        Git reports such a file as modified if it was committed before `.gitattributes` required other line
-        endings.
+        Git can report an untouched file as modified if its committed line endings do not match the rules in
+        `.gitattributes`.
         """
         if not modified:
             return []

@@ -79,7 +79,8 @@ class Worktrees:
     ) -> tuple[Worktree, TaskBranch]:
         """Start an attempt on a new branch at the commit `base`, in a new worktree or in `reuse`.
 
-        The new worktree gets the name `named` if that is free.
+        A new worktree is called `TASK+ATTEMPT`. Pass `named` to choose another name, which is used unless it
+        is taken.
         """
         name = name_of(task_id)
         used = {branch.rpartition("/")[2] for branch in self._branches.of_task(name)}
@@ -108,10 +109,11 @@ class Worktrees:
 
     @contextmanager
     def creating(self, name: str, commit: str, task_id: str) -> Iterator[tuple[Worktree, int]]:
-        """Context manager that registers an empty worktree and yields `(worktree, lock_fd)`.
+        """Context manager that adds an empty worktree to the clone and yields `(worktree, lock_fd)`.
 
-        The `with` block must check out the files. `git worktree add` is avoided because it creates the git
-        directory in steps, which can break a concurrent fetch or commit.
+        The `with` block must check out the files. Pass `lock_fd` to child processes, so that the worktree
+        stays locked while they run. Unlike `git worktree add`, this never shows a half-created git directory
+        to a concurrent git command.
         """
         worktree, partial = Worktree(self._clone, name), self._clone.state / "worktree.partial"
         with locked(self._clone.state / "worktrees.lock"):
@@ -164,9 +166,9 @@ class Worktrees:
             self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
     def _publish_abandoned_branch(self, worktree: Worktree, current: str | None) -> None:
-        """Copy the attempt's branch to the user's repository if that branch is no longer checked out.
+        """Copy the task's branch to the user's repository if the agent has switched away from it.
 
-        This preserves the work of an agent that stopped in the middle of a rebase, for example.
+        For example, an agent that stops in the middle of a rebase leaves HEAD detached.
         """
         file = worktree.git_dir / BRANCH_FILE
         if file.exists() and (branch := file.read_text()) != current:
@@ -184,9 +186,10 @@ class Worktrees:
 
     @staticmethod
     def _was_detached_at(worktree: Worktree, commit: str) -> bool:
-        """Return True if the worktree was detached at `commit`, which means that it was already saved.
+        """Return True if `detach` has already saved this worktree at `commit`.
 
-        No branch may contain `commit` any more, because branches are deleted after a squash merge.
+        Searching the branches for `commit` would not be enough, because a branch is deleted after a squash
+        merge.
         """
         file = worktree.git_dir / _DETACHED_AT
         return file.exists() and file.read_text() == commit

@@ -107,7 +107,7 @@ def _in_sequence(commands: Iterable[str]) -> str | None:
 
 
 def _local_files(checkout: Checkout, root: Directory) -> tuple[str, ...]:
-    """Return `copy` patterns for git-ignored settings files, such as `.env` and `.npmrc`.
+    """Return patterns for the git-ignored files, such as `.env`, to copy into each worktree.
 
     The search covers the repository root and each directory with a manifest such as `package.json`.
 

@@ -56,7 +56,7 @@ def detect(directory: Directory) -> Toolchain | None:
 
 
 def _uv(directory: Directory) -> tuple[Toolchain, bool] | None:
-    """Return the uv toolchain and whether its setup installs pytest, or None if uv is not used."""
+    """Return `(toolchain, installs_pytest)` for a uv project, or None for any other project."""
     pyproject = directory.toml(_PYPROJECT)
     settings = table(pyproject, "tool", "uv")
     is_used = (directory.path / "uv.lock").exists() or (settings and "poetry.lock" not in directory.files)
@@ -78,7 +78,7 @@ def _uv(directory: Directory) -> tuple[Toolchain, bool] | None:
 
 
 def _poetry(directory: Directory) -> tuple[Toolchain, bool] | None:
-    """Return the Poetry toolchain and whether its setup installs pytest, or None if Poetry is not used."""
+    """Return `(toolchain, installs_pytest)` for a Poetry project, or None for any other project."""
     settings = table(directory.toml(_PYPROJECT), "tool", "poetry")
     if _PYPROJECT not in directory.files or not (settings or "poetry.lock" in directory.files):
         return None
@@ -96,7 +96,7 @@ def _poetry(directory: Directory) -> tuple[Toolchain, bool] | None:
 
 
 def _pip(directory: Directory) -> tuple[Toolchain, bool] | None:
-    """Return the pip toolchain and whether its setup installs pytest, or None if nothing is installable."""
+    """Return `(toolchain, installs_pytest)` for a pip project, or None if nothing is installable."""
     has_metadata = {"project", "build-system"} & directory.toml(_PYPROJECT).keys()
     package = _PYPROJECT if has_metadata else directory.first("setup.py")
     groups, extras = _for_tests(_groups(directory)), _for_tests(_extras(directory))

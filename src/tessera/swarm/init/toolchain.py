@@ -31,7 +31,7 @@ class Toolchain(Struct, frozen=True):
 
 @dataclass(frozen=True)
 class Directory:
-    """The files of one directory of the checkout, named relative to that directory."""
+    """A directory of the user's checkout and the files in it. File names are relative to `path`."""
 
     path: Path
     in_worktree: str  # the same directory in an agent's worktree, as `[workspace] env` refers to it

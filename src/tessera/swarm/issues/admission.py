@@ -1,4 +1,7 @@
-"""Create tasks for labelled issues in dependency order. This is called admitting an issue."""
+"""Create a task for each issue that has the `[forge.issues]` label ("admit" the issue).
+
+If an issue depends on other issues, their tasks are created first.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ class Decision:
 
 @dataclass
 class Admission:
-    """Creates tasks for new labelled issues during one poll of the forge."""
+    """Creates tasks for new issues with the `[forge.issues]` label, during one poll of the forge."""
 
     forge: Forge
     tasks: IssueTasks

@@ -133,7 +133,7 @@ class IssueSource:
         return now_us >= memory.admit_at_us
 
     def _update(self, number: int, task: UserTask) -> None:
-        """Report a task's status if it has changed, and close the issue once the work is on the forge."""
+        """Update the status comment on issue `number`. Close the issue once its fix is pushed."""
         memory, landing = self._memory[number], status_comment.final_landing(self._store, task)
         state = task.status, task.last.task_id, task.last.state, task.last.updated_at, landing is None
         memory.may_have_landed = False
@@ -161,7 +161,7 @@ class IssueSource:
         return instant_us(reopened_at) >= instant_us(merged_at or landing.updated_at)
 
     def _start_if_unblocked(self, number: int, blockage: blocked.Blockage) -> None:
-        """Let a blocked task start anyway if the issues of all its dependencies have been closed."""
+        """Start a task despite its failed dependencies, if their forge issues have all been closed."""
         needed = self._store.task(blockage.question.task_id).depends_on
         origins = [origin_in(self._store.task(task_id).brief) for task_id in needed]
         if any(each and each.number in self._listed for each in origins):
@@ -200,7 +200,11 @@ class IssueSource:
         del self._memory[number]
 
     def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:
-        """Return True if a merge that the store has not yet recorded may have closed the task's issue."""
+        """Return True if issue `number` may have been closed by the merge of its own task.
+
+        The forge can close the issue before the store records the merge, and the task must not be cancelled
+        then.
+        """
         if link := link_of(self._store, self._store.task(task.last.task_id)):
             return self._forge.pull_request(link.number).state == "merged"
         memory = self._memory[number]
@@ -226,7 +230,7 @@ class IssueSource:
         memory.held_until_us = self._runtime.elapsed_us() + HOLD_POLLS * self._poll_us
 
     def _is_held(self, number: int) -> bool:
-        """Return True if polls should still skip an issue. Clear the pause if it has ended."""
+        """Return True if this poll should skip issue `number`, because a recent `_hold` still applies."""
         memory = self._memory[number]
         if self._runtime.elapsed_us() >= memory.held_until_us or memory.held != self._version_of(number):
             memory.held = None

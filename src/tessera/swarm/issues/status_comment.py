@@ -124,14 +124,18 @@ def waiting_for(issues: Sequence[str]) -> str:
 
 
 def _awaited_by(store: Tessera, task_id: str) -> list[str]:
-    """Return references to the issues whose work a task is waiting for."""
+    """Return the issues that a task is still waiting for, such as `["#12"]`."""
     dependencies = (resolution.resolve(store, each) for each in store.task(task_id).depends_on)
     pending = (each for each in dependencies if each and each.state in (State.UNFINISHED, State.LANDING))
     return [f"#{origin.number}" for each in pending if each.task and (origin := origin_in(each.task.brief))]
 
 
 def _subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
-    """Yield a task's subtasks, recursing into each subtask that finished without a merge task."""
+    """Yield the current state of each subtask of `task`.
+
+    A finished subtask with no branch to merge may have delegated its work, so its own subtasks are yielded
+    too.
+    """
     for member in landing_tasks.lineage_of(store, task):
         for subtask in filter(None, (resolution.resolve(store, child) for child in member.children)):
             yield subtask

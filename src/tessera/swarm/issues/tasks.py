@@ -1,7 +1,7 @@
 """Create, find and cancel the tasks that belong to a repository's issues.
 
-An issue's task has the id `NAME-issue-NUMBER`, so it is created only once. A note on the task records when
-the issue is closed or loses the `[forge.issues]` label. If the issue is later reopened or labelled again, it
+An issue's task has the id `NAME-issue-NUMBER`, so it is created only once. When the issue is closed or loses
+the `[forge.issues]` label, a note is added to the task. If the issue is later reopened or labelled again, it
 gets a new task whose id ends in `.2`, then `.3`, and so on.
 """
 
@@ -58,7 +58,10 @@ class IssueTasks:
         return f"{self._prefix}{number}" + (f".{int(match[2] or 1) + 1}" if match else "")
 
     def enqueue(self, task_id: str, issue: Issue, text: TaskText, depends_on: Sequence[str]) -> bool:
-        """Create the task for `issue`. Return False if `task_id` belonged to a since-deleted task."""
+        """Create the task for `issue`, and return True on success.
+
+        If a deleted task once had `task_id`, create nothing and return False.
+        """
         origin = Origin(self._repository, issue.number, issue.url)
         self._store.enqueue(
             queue=self._queue,

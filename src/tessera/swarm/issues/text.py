@@ -32,7 +32,11 @@ class TaskText:
 
 
 def of(issue: Issue, comments: Sequence[Comment], is_trusted: Callable[[str], bool]) -> TaskText | None:
-    """Return the text for an issue's task, or None if no trusted account has described the task."""
+    """Build a task's text from `issue` and the comments of trusted accounts.
+
+    If the issue's author is untrusted, a trusted account must describe the task in a `/tessera` comment.
+    Return None if there is no such comment.
+    """
     trusted = [each for each in comments if not _OWN_COMMENT.search(each.body) and is_trusted(each.author)]
     if is_trusted(issue.author):
         description = f"{issue.title}\n\n{issue.body}"

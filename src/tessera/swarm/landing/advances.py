@@ -1,7 +1,7 @@
-"""Checkpoint each update of the target branch (an advance) just before the merge queue makes it.
+"""Save a record of each update of the target branch, just before the merge queue makes it.
 
 After a crash, git history shows that work was merged, but not whether Tessera made that commit or checked it.
-The saved record supplies both facts.
+The saved record, an `Advance`, supplies both facts.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _KEY: Final = "advance"
 
 
 class Advance(Struct, frozen=True, omit_defaults=True):
-    """A planned update of the target branch that adds one agent's branch.
+    """A record that the merge queue is about to merge one agent's branch as `commit`.
 
     The update has happened if the target branch contains `commit`.
     """
@@ -33,11 +33,11 @@ class Advance(Struct, frozen=True, omit_defaults=True):
 
 
 def save(context: Context, advance: Advance) -> None:
-    """Save a planned target branch update in the task's checkpoint. Do nothing if the lease is lost."""
+    """Save `advance` with the current merge task. Do nothing if the task's lease is lost."""
     with suppress(StaleLease):
         checkpoint.save(context, _KEY, advance)
 
 
 def read(context: Context) -> Advance | None:
-    """Return the planned target branch update that was last saved in the task's checkpoint, if any."""
+    """Return the `Advance` that was last saved with the current merge task, or None."""
     return msgspec.convert(checkpoint.read(context, _KEY), Advance | None)

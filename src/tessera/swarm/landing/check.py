@@ -29,7 +29,7 @@ SHOWN_CHARS: Final = 100  # of a command or a title in a progress line
 
 @dataclass(frozen=True)
 class CheckFailure:
-    """A failure of the check, or of the setup before it."""
+    """A failed run of the user's check command (usually the tests) or of the setup command."""
 
     headline: str  # for example "`make test` fails"
     output: str
@@ -39,7 +39,7 @@ class CheckFailure:
 
     @property
     def cannot_run(self) -> bool:
-        """True if the check did not even start."""
+        """True if the check command never started, because setup failed or the shell could not run it."""
         return self.in_setup or self.code in CANNOT_RUN
 
     def is_like(self, other: CheckFailure) -> bool:
@@ -69,7 +69,7 @@ class Checker:
     def __init__(
         self, repository: Repository, workspaces: Workspaces, say: Callable[[str], object] | None = None
     ) -> None:
-        """`say` receives a progress line before setup and before the check."""
+        """Create a checker. `say` receives a progress line as each setup or check command starts."""
         self._say = say
         self._repository = repository
         self._workspaces = workspaces
@@ -90,7 +90,7 @@ class Checker:
     def run(
         self, commit: str, should_stop: Callable[[], bool] = lambda: False, *, label: str = "checking"
     ) -> CheckFailure | None:
-        """Run setup, the check and teardown on a commit of the clone. Return None if the commit passes.
+        """Run the user's setup, check and teardown commands on `commit`. Return None if it passes.
 
         Each progress line starts with `label`.
 

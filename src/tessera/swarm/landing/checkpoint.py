@@ -1,4 +1,7 @@
-"""Read and write a merge task's checkpoint, a JSON object with one key per step of the merge."""
+"""Read and write a merge task's checkpoint, the JSON state that survives between attempts.
+
+Each step of the merge has its own key.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +18,9 @@ def read(context: Context, key: str) -> Any:
 
 
 def save(context: Context, key: str, value: Any) -> None:
-    """Save `value` under `key` in the merge task's checkpoint, keeping the checkpoint's other keys.
+    """Save `value` under `key`, so that later attempts of this merge task can read it.
 
-    The whole checkpoint is limited to 64 KiB.
+    Other keys are kept. All saved values together are limited to 64 KiB.
     """
     context.checkpoint(_current(context) | {key: msgspec.to_builtins(value)})
 

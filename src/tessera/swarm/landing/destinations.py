@@ -27,7 +27,7 @@ class Base:
 
 
 class Destination:
-    """The target branch in the user's repository."""
+    """Delivers merged commits to the target branch in the user's local repository."""
 
     pushed_to: str | None = None
 
@@ -71,7 +71,10 @@ class Destination:
 
 
 class RemoteDestination(Destination):
-    """The target branch on the remote. The user's local branch is fast-forwarded when possible."""
+    """Delivers merged commits by pushing them to the target branch on the remote.
+
+    The user's local branch is fast-forwarded when possible.
+    """
 
     def __init__(self, repository: Repository, remote: Remote, say: Callable[[str], object]) -> None:
         super().__init__(repository, say)
@@ -83,9 +86,9 @@ class RemoteDestination(Destination):
         self.pushed_to = remote.label
 
     def base(self) -> Base:
-        """Fetch the remote's target branch, and return a snapshot of it to merge onto.
+        """Fetch the remote's target branch, and return the commit on which to build the next merges.
 
-        The user's unpushed commits are merged into the snapshot, unless pull requests are in use.
+        That commit also includes the user's unpushed commits, unless pull requests are in use.
         """
         repository, target = self._repository, self._repository.target
         self._branch.recover()
@@ -100,7 +103,7 @@ class RemoteDestination(Destination):
         return Base(local if git.is_ancestor(tip, local) else self._merge(tip, local), tip)
 
     def require_clear(self, before: str, after: str) -> None:
-        """Do nothing: the user's changes cannot be in the way of a push."""
+        """Do nothing, because a push cannot overwrite the user's uncommitted changes."""
 
     def advance(self, base: Base, commit: str) -> bool:
         """Push a checked commit. Return False if the remote has moved.
@@ -124,7 +127,7 @@ class RemoteDestination(Destination):
                     f"the push to {self._name} was rejected, so nothing has landed:\n{error}\n"
                     "If the branch is protected, land through pull requests: add [forge.pull_requests] to"
                     ' swarm.toml. Or set into = "agents" under [landing] to land in another branch.'
-                    " `tessera tasks requeue` retries the landings that have died."
+                    " Then run `tessera tasks requeue` to retry the failed merges."
                 ) from error
             if tip == base.tip:
                 raise Blocked(Kind.REMOTE, f"cannot push to {self._name}: {error}") from error
@@ -134,7 +137,7 @@ class RemoteDestination(Destination):
         return True
 
     def forget(self, works: Sequence[Work]) -> None:
-        """Delete the temporary refs that shared the commits of `works` between machines."""
+        """Delete the temporary remote refs to which the agents pushed these now merged commits."""
         self._remote.delete_work({commit for work in works for commit in (work.commit, *work.includes)})
 
     def sync_checkout(self) -> None:
@@ -152,7 +155,7 @@ class RemoteDestination(Destination):
             raise Blocked(Kind.REMOTE, f"cannot fetch {self._name}: {error}") from error
 
     def _follow(self, tip: str) -> None:
-        """Fast-forward the user's branch to `tip`. If that fails, warn, but do not repeat a warning."""
+        """Fast-forward the user's branch to `tip`. On failure, print each new warning once."""
         try:
             warning = self._fast_forward(tip)
         except (GitError, GitKilled) as error:  # the work has landed nevertheless
@@ -200,7 +203,7 @@ class RemoteDestination(Destination):
 
 
 def for_repository(repository: Repository, say: Callable[[str], object]) -> Destination:
-    """Return the destination that the repository's landing settings describe."""
+    """Return the `Destination` for merged commits: the remote if `push` is set, otherwise local."""
     if repository.remote is None:
         return Destination(repository, say)
     return RemoteDestination(repository, repository.remote, say)

@@ -1,4 +1,4 @@
-"""Build the commits that add a branch to the target branch, as a merge, a squash or a rebase."""
+"""Create the commits that merge, squash or rebase an agent's branch onto the target branch."""
 
 from __future__ import annotations
 
@@ -108,10 +108,10 @@ class History:
     def _rebase(
         self, worktree: Worktree, onto: str, commits: str, tree: str, trailers: Sequence[tuple[str, str]]
     ) -> str | None:
-        """Replay a range of commits onto another commit, and return the new tip.
+        """Cherry-pick the range `commits` onto `onto`, adding `trailers`, and return the new tip.
 
-        Return None if a commit is an automatic work-in-progress commit, if there is a conflict, or if the
-        result differs from `tree`.
+        Return None if there is a conflict, if a commit is an automatic work-in-progress commit, or if the
+        final files differ from the expected `tree`.
         """
         log = ("log", "-z", "--reverse", "--topo-order", "--no-merges", "--date=raw")
         fields = self._git.fields(*log, "--format=%H%x00%an%x00%ae%x00%ad%x00%B", commits, "--")
@@ -151,9 +151,10 @@ class History:
 
 
 def message_of(candidate: Candidate) -> str:
-    """Return the commit message for `candidate`'s work.
+    """Return the commit message to use when merging `candidate`, an agent's finished branch.
 
-    Older Tessera releases stored no message, so one is then composed from the task's title and answer.
+    If the agent stored no message, as in older releases, one is composed from the task's title and the
+    agent's final reply.
     """
     answer = str(candidate.output.get("answer") or "")
     return candidate.work.message or compose(candidate.title, answer, "", [("Task", candidate.task.task_id)])
