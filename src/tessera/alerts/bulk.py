@@ -37,8 +37,8 @@ def deliveries(tx: Transaction, alert_ids: Iterable[str]) -> list[AlertMessageRo
 def close(tx: Transaction, outcomes: Mapping[str, str], messages: Iterable[AlertMessageRow]) -> None:
     """Close alerts. `outcomes` maps each alert id to the reason for closing it.
 
-    Pass the result of `deliveries()` for these alerts as `messages`. A channel that was never sent an alert
-    is not notified that the alert has closed.
+    `messages` must hold the delivery states of these alerts, as returned by `deliveries()`. Only the channels
+    that were sent an alert are later notified that it has closed.
     """
     if outcomes:
         tx.save_all("close_alert", [_Closing(*item, tx.now) for item in outcomes.items()])

@@ -146,7 +146,7 @@ def with_deaths(details: Dead | None, cause: str, rows: list[TaskDied], title: s
 def question_subject(row: UnalertedQuestion) -> str:
     """Return the string that identifies the alert for a question.
 
-    The SQL statements build the same string.
+    The SQL queries that match questions to alerts build this string too, so keep the formats in sync.
     """
     return f"question {row.question_id}"
 

@@ -92,10 +92,12 @@ class PollResult(Struct, frozen=True):
 def detect(
     tx: Transaction, runtime: Runtime, rules: Rules, known: DetectorState, check_stalled: bool
 ) -> PollResult:
-    """Find the alerts to open, update and close, and the messages that are due.
+    """Find the alerts to open, update and close, and the notifications that are due to be sent.
 
-    Stalled queues are only checked if `check_stalled` is true. The first poll of a store reports questions
-    that are still open. It does not report tasks that died before that poll.
+    Stalled queues are only checked if `check_stalled` is true.
+
+    When a store is polled for the first time, every open question can raise an alert, but tasks that are
+    already dead are ignored.
     """
     saved_place = tx.one("alerts_place")
     before = known.place
@@ -204,8 +206,8 @@ def _new_deaths(
 def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[AlertChange]) -> dict[str, str]:
     """Find the alerts whose dead tasks have all been requeued or dismissed.
 
-    Return a dict that maps each alert's id to the reason for closing it. An alert stays open if some of its
-    tasks still need attention. This function then adds the alert's new count to `changes`.
+    Return the reason for closing each of these alerts, keyed by alert id. For the alerts that stay open,
+    record in `changes` how many of their tasks have been requeued or dismissed so far.
     """
     by_id = {alert.alert_id: alert for alert in alerts if alert.about == DEAD}
     rows: list[HandledAlertTask] = tx.all("handled_alert_tasks") if by_id else []
@@ -235,8 +237,8 @@ def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[Aler
 def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
     """Return the time of each queue's latest activity, keyed by queue name.
 
-    The search goes back only as far as the `stalled` rules need. For example, if the longest delay in those
-    rules is one hour, it reads the last hour of events.
+    Only recent events are read. For example, if the most patient rule reports a stalled queue after one hour,
+    only the last hour is read.
     """
     lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
     if not lookback_us:

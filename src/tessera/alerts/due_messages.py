@@ -17,8 +17,8 @@ def due_by_channel(
 ) -> dict[str, list[AlertRow]]:
     """Return the alerts that are due to be sent, keyed by channel name.
 
-    Each list starts with the alerts that have waited longest for a delivery. Otherwise, an alert could be
-    stuck forever behind reminders, or behind a message that the channel always rejects.
+    Each list starts with the alerts that were never delivered, followed by those delivered longest ago. Ties
+    go to the alert with fewer attempts, so that an alert that keeps failing cannot block the others.
     """
     due: dict[str, list[AlertRow]] = {name: [] for name in rules.channels}
     rule_for = cache(rules.rule_for)

@@ -29,7 +29,7 @@ def name_of_this_node(runtime: Runtime) -> str:
 
 
 def has_ended(name: str) -> bool:
-    """Return True if the named node ran on this machine and its process has exited."""
+    """Return True if the service process identified by `name` ran on this machine and has exited."""
     machine, pid, started, _ = name.split(" ")
     return machine == _machine() and _started(int(pid)) != started
 

@@ -113,7 +113,7 @@ class Notifier:
     """The background loop that sends alerts according to a rules file."""
 
     def __init__(self, rules: Rules, runtime: Runtime) -> None:
-        """Create the transports. Raise `InvalidRequest` if a channel cannot be used."""
+        """Prepare to send to each channel in `rules`. Raise `InvalidRequest` if a channel is unusable."""
         self.rules = rules
         self._runtime = runtime
         self.attempts: deque[Attempt] = deque(maxlen=ATTEMPTS_KEPT)  # newest first
@@ -162,7 +162,7 @@ class Notifier:
         }
 
     async def send_test(self, name: str) -> None:
-        """Send a test message to a channel, and add the outcome to `attempts`."""
+        """Send a test message to the channel `name`, and record the outcome in `self.attempts`."""
         transport = await asyncio.to_thread(transport_to, self.rules.channels[name])
         message = trial_message(self._runtime.new_id("trial_"), self._runtime.now_us())
         try:

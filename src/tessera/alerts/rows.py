@@ -40,13 +40,13 @@ class AlertState(Row, frozen=True):
 
 
 class AlertMessageRow(Row, frozen=True):
-    """An alert's delivery state for one channel.
+    """The history of sending one alert to one channel.
 
     Attributes:
-        sends: The number of attempts to send the alert.
-        ends: The number of attempts to notify the channel that the alert has closed.
-        sent_at: When the last attempt started, or None if that attempt is known to have failed.
-        told_at: When a delivery last succeeded.
+        sends: The number of attempts to send the alert, including reminders.
+        ends: The number of attempts to send the final "alert closed" message.
+        sent_at: When the last attempt started. Reset to None when an attempt definitely fails.
+        told_at: When the channel last accepted a message, or None if it never has.
         is_over: 1 when nothing is left to send.
     """
 
@@ -60,7 +60,10 @@ class AlertMessageRow(Row, frozen=True):
 
 
 class UnalertedQuestion(Row, frozen=True):
-    """An open question that has no alert yet. `park` is set if the task is waiting for the answer."""
+    """An open question that has no alert yet.
+
+    `park` is None unless the task has stopped to wait for the answer.
+    """
 
     question_id: str
     serial: int

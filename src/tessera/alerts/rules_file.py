@@ -218,7 +218,7 @@ def _channel(name: str, fields: dict[str, Any]) -> Channel:
     path: KeyPath = ("channels", name)
     channel = _converted(fields, _Channel, path)
     if (channel.webhook is None) == (channel.apprise is None):
-        raise _RulesError(path, "a channel needs either `webhook` and `secret`, or `apprise`")
+        raise _RulesError(path, "a channel needs exactly one of `webhook` and `apprise`")
     if channel.apprise is not None:
         if "://" not in channel.apprise:
             raise _RulesError((*path, "apprise"), "expected an Apprise URL, such as mailto://… or slack://…")
@@ -305,9 +305,8 @@ def _steps(path: str) -> Iterator[str | int]:
 def _line_of(text: str, path: KeyPath) -> int:
     """Return the number of the line on which the TOML value at `path` starts.
 
-    Parse the first line, then the first two lines, and so on, until `path` appears. A value can span several
-    lines, so it starts right after the last successful parse that lacked `path`. This works for table
-    headers, dotted keys and inline tables alike.
+    The TOML parser does not report the positions of values. So this parses the first line, then the first two
+    lines, and so on, until `path` appears. For a multi-line value, the result is its first line.
     """
     lines = with_line_feeds(text).removesuffix("\n").split("\n")
     if not path:  # something is missing, so point at the end

@@ -35,8 +35,8 @@ class Delivery(Struct, frozen=True):
 def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult) -> bool:
     """Save the new, updated and closed alerts that a poll of the store found.
 
-    Return False without changing anything if another node has taken over sending, or if one of the alerts was
-    closed since the poll. The caller should then poll again.
+    Return False without saving if the process `holder` is no longer in charge of alerts, or if one of the
+    alerts was closed since the poll. The caller should then poll again.
     """
     if not holds_role(tx, holder):
         return False
@@ -70,9 +70,9 @@ def begin_delivery(
 ) -> list[Delivery]:
     """Record an attempt to send the `wanted` alerts to a channel, and return the messages to send.
 
-    `wanted` and `seen` (the delivery states) were read in an earlier transaction. An alert is skipped if it
-    has been closed or its delivery state has changed since then. Return an empty list if another node has
-    taken over sending.
+    `seen` holds the alerts' delivery states as of the last poll. An alert is skipped if it was closed after
+    that poll, or if its delivery state has changed. Return an empty list if the process `holder` is no longer
+    in charge of alerts.
     """
     if not holds_role(tx, holder):
         return []

@@ -96,7 +96,9 @@ class WebhookTransport:
                 status, retry_after = await self._status(body, headers)
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
             is_local = is_loopback(self._url.host)
-            raise NotDelivered("could not connect", was_reached=False, is_local=is_local) from error
+            raise NotDelivered(
+                "could not connect to the webhook", was_reached=False, is_local=is_local
+            ) from error
         except TimeoutError as error:
             reason = f"no response within {TIMEOUT_SECONDS:.0f} seconds"
             raise NotDelivered(reason, is_unknown=True) from error

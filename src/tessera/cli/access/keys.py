@@ -89,8 +89,8 @@ def revoke(store: Tessera, emit: Any, key_id: str) -> None:
 def approvals() -> None:
     """Approve API keys for tasks that publish or deploy.
 
-    A task's effect class says which side effects the task may have, and the `public` class covers publishing
-    and deploying. Issuing an API key with that class requires an approval token. Each token works once.
+    Such a key is issued with `--effect public`, and needs a single-use approval token from `tessera approvals
+    issue`.
 
     To approve an agent's branch, use `tessera review` instead.
 
@@ -105,9 +105,10 @@ def approvals() -> None:
 @options.prints
 @options.makes_store
 def issue_approval(store: Tessera, emit: Any, **grant: Any) -> None:
-    """Approve one API key with exactly these permissions.
+    """Approve the creation of an API key that may publish or deploy.
 
-    Prints a single-use token for `tessera keys issue --approval`. The token expires after one hour.
+    Prints a token to pass to `tessera keys issue --approval`. The token works once, expires after one hour,
+    and is valid only for a key with exactly the permissions given here.
 
     \b
     Example:

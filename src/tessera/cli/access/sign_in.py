@@ -33,7 +33,7 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
 
     if is_service(url):
         raise InvalidRequest(
-            "cannot create a sign-in link through a service URL: set --store to its file or database"
+            "cannot create a sign-in link through a service URL: set --store to the store's file or database"
         )
     page = "/" + page.lstrip("/")
     if not sign_in_links.is_page(page):

@@ -36,11 +36,11 @@ def keys(response: models.Keys) -> Renderable:
 
 @view
 def issued(response: models.IssuedKey) -> Renderable:
-    """Render a new key's secret on its own line, followed by its permissions."""
+    """Render a new API key's secret on its own line, followed by the key's permissions."""
     return Group(Text(response.key, "bold"), grant(response.grant))
 
 
 @view
 def approval(response: models.Approval) -> Renderable:
-    """Render an approval token on its own line, followed by its expiry time."""
+    """Render the token that approves a new API key, followed by the token's expiry time."""
     return Group(Text(response.approval, "bold"), Text(f"Valid for one key until {response.expires_at}."))

@@ -51,7 +51,10 @@ def remove_file(path: Path, below: Path, *, yes: bool, emit: Any) -> None:
 
 
 def _confirm(question: str) -> None:
-    """Abort unless the user agrees. If there is no terminal and no piped reply, suggest `--yes`."""
+    """Ask a yes/no question, and abort the command unless the user agrees.
+
+    If there is no terminal and no piped reply, the error suggests `--yes`.
+    """
     try:
         agreed = click.confirm(question, err=True)
     except click.Abort:

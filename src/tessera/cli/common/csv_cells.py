@@ -20,7 +20,10 @@ _NEEDS_QUOTES: Final = re.compile(r'[",;\t\r\n]')
 
 
 def escape(cell: str) -> str:
-    """Prefix a cell with an apostrophe if a spreadsheet could read it as a formula. Numbers are kept."""
+    """Prefix a cell with an apostrophe if a spreadsheet could read it as a formula.
+
+    Negative numbers are left unchanged.
+    """
     return f"'{cell}" if _is_formula(cell) else cell
 
 

@@ -58,7 +58,10 @@ def takes_store(body: Body) -> Body:
 
 
 def makes_store(body: Body) -> Body:
-    """Add `--store` and `--key-file` to a command, and pass it the open store. Create a missing store."""
+    """Add `--store` and `--key-file` to a command, and pass it the open store.
+
+    If the store does not exist yet, it is created.
+    """
     return _with_store(body, makes=True)
 
 
@@ -104,10 +107,15 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
 def opened(
     url: str, key: str | None, *, makes: bool, retries: int | None = None, of_agents: bool = False
 ) -> Tessera:
-    """Open the store at `url`. If `makes` is true, create the store if it is missing.
+    """Open the store at `url`, which is a file, a database or a service.
 
-    `retries` sets how often a request to a service is retried. With `of_agents`, the error for a missing
-    store suggests `tessera up`. The HTTP client and the storage engine are each imported only if needed.
+    Args:
+        url: The value of `--store`.
+        key: The API key, if any.
+        makes: Whether to create the store if it does not exist.
+        retries: How many times to retry a failed request to a service.
+        of_agents: Whether the command manages coding agents. If so, the error for a missing store
+            suggests `tessera up`.
     """
     from tessera.core.store_urls import is_service
 
@@ -143,7 +151,7 @@ def _require_store(url: str, *, of_agents: bool) -> None:
             raise
         how = "tessera up" if is_beside_swarm else "tessera init, then tessera up"
         raise NotFound(
-            f"there is no store at {path}: check --store, or start the agents ({how}), which creates it"
+            f"there is no store at {path}: check --store, or start the agents ({how}) to create one"
         ) from error
 
 
@@ -273,10 +281,10 @@ class Document(click.ParamType[Any]):
 
 
 class Documents(Document):
-    """A file argument (`file`, `@file` or `-`) with JSON documents, one after another or in an array.
+    """A click parameter type that reads a list of JSON documents from `file`, `@file` or `-`.
 
-    Reading stops after `limit + 1` documents. The one extra document makes the store reject the batch as too
-    large.
+    The documents may follow one another or form an array. `limit` is the most that one request may hold. At
+    most `limit + 1` are read, which is enough to tell that the file has too many.
     """
 
     name = "file"
@@ -419,7 +427,7 @@ class State(click.Choice[str]):
     }  # fmt: skip
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Return Tessera's name for the state."""
+        """Validate a task state, translating aliases such as `failed` to `dead`."""
         return super().convert(self._ALIASES.get(value, value), param, ctx)
 
 

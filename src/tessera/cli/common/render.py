@@ -71,4 +71,6 @@ def view(result: object) -> Renderable:
             import_module(f"tessera.cli.{views}")  # registers the module's views
             if kind in text_layout.VIEWS:
                 return text_layout.VIEWS[kind](result)
-    raise TypeError(f"no view for {type(result).__name__}")
+    raise TypeError(
+        f"cannot print the result: found no view for {type(result).__name__} (a function with @view)"
+    )

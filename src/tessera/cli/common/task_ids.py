@@ -41,8 +41,8 @@ def expand(store: Tessera, prefix: str) -> str:
 
     If `prefix` is already a full id, or matches no task, it is returned unchanged.
 
-    Raise `NotFound`, listing the candidates, if several tasks match. `NotFound` is also raised if `prefix`
-    cuts a number in a user-chosen id in two, so that `job-1` never selects `job-10`.
+    Raise `NotFound`, listing the candidates, if several tasks match. A prefix that ends in the middle of a
+    number is rejected too, so that `job-1` never selects `job-10`. That rule does not apply to generated ids.
     """
     if not is_unknown(store, prefix):
         return prefix

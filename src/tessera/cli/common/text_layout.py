@@ -191,9 +191,9 @@ def write(content: Renderable) -> None:
 
 
 def is_simple(text: str) -> bool:
-    """Return True if the text has no very long lines and no control characters.
+    """Return True if `text` can be written directly, without the `rich` library.
 
-    The `rich` library would write such text unchanged.
+    Text with control characters or very long lines needs `rich`.
     """
     lines = text.split("\n")
     longest = NATURAL_WIDTH // 2  # a character is up to two cells wide

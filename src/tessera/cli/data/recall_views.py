@@ -1,4 +1,4 @@
-"""Terminal output for `tessera nouns` (full-text search) and `tessera reflex` (saved procedures)."""
+"""Terminal output for the search commands `tessera nouns` and `tessera reflex`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tessera.core.safe_text import visible
 
 @view
 def nouns(response: models.Nouns) -> Renderable:
-    """Render search results, each with its summary below it."""
+    """Render the documents and files that a search found, each with a summary."""
     if not response.nouns:
         return Text("No matches.")
     return Group(*(_search_result(result) for result in response.nouns))
@@ -46,7 +46,11 @@ def text(response: models.NounText) -> Renderable:
 
 @view
 def recalled(response: models.Recalled) -> Renderable:
-    """Render the reflexes (saved procedures) and failed tasks that match a query, with their scores."""
+    """Render the result of `tessera reflex match`.
+
+    The first table lists saved advice that matches the query. A second table warns of similar tasks that have
+    failed.
+    """
     steps = (
         (match.key, "exact" if match.exact else f"{match.score:.2f}", text_layout.short(match.step))
         for match in response.matches

@@ -36,7 +36,7 @@ def history(response: models.History) -> Renderable:
 
 @view
 def stores(response: models.Stores) -> Renderable:
-    """Render record store names, one per line."""
+    """Render the names of the record stores, one per line."""
     return Text(
         "\n".join(response.stores) or "No record stores. Write a record: tessera records put STORE KEY VALUE"
     )

@@ -1,4 +1,4 @@
-"""The `tessera reflex` commands."""
+"""The `tessera reflex` commands, which save and look up advice on what to do in a situation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @click.group()
 def reflex() -> None:
-    """Save and look up reflexes (procedures for known situations).
+    """Save and look up reflexes (advice for known situations).
 
     A reflex pairs a description of a situation with a JSON document that says what to do. Agents look up
     reflexes to reuse earlier solutions. Tessera never runs a reflex itself.

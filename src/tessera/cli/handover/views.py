@@ -80,7 +80,11 @@ def _questions(answer: models.Questions) -> Renderable:
 
 @dataclass(frozen=True)
 class Revocation:
-    """The result of `tessera questions revoke`, which withdraws an agent's permanent permission."""
+    """The result of `tessera questions revoke`.
+
+    That command withdraws an "always" answer to an agent's request for permission, such as to run a shell
+    command.
+    """
 
     question_id: str
     was_in_effect: bool
@@ -106,9 +110,9 @@ def _queue_instructions(answer: models.QueueInstructions) -> Renderable:
 
 
 def facts(answer: models.Handover) -> dict[str, str | None]:
-    """Return the display fields for a handover, which is the context passed to a task's next worker.
+    """Format the information that a task's next worker receives, as text keyed by label.
 
-    The fields are instructions, notes, questions, progress and checkpoint.
+    This covers instructions, notes, questions, the last attempt's progress and the checkpoint.
     """
     progress = answer.progress
     return {

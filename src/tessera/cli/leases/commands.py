@@ -190,7 +190,7 @@ def submit(
     if no_retry and not failed:
         raise click.UsageError("--no-retry requires --failed", ctx)
     if omitted and not failed:
-        raise click.UsageError("OUTPUT is missing; pass null if the task has none", ctx)
+        raise click.UsageError("OUTPUT is missing; if the task has no result, pass null as OUTPUT", ctx)
     key = idempotency_key or f"{task_id}:{fencing_token}"
     emit(store.submit(task_id, fencing_token, output, key, ok=not failed, error=error, retry=not no_retry))
 
@@ -201,13 +201,15 @@ def submit(
 @options.prints
 @options.takes_store
 def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children: Any) -> None:
-    """Split a task into up to 100 child tasks and wait for them.
+    """Split a task into up to 100 child tasks.
 
-    For more children, use `tessera fan-out`.
+    The command returns immediately, and the task waits until its children finish. For more children, use
+    `tessera fan-out`.
 
-    CHILDREN is a JSON list, @FILE, or - for standard input. Each child is an object with a brief (its input).
-    A child's kind, queue, effect_class and priority default to the parent's. A child may also have a task_id,
-    and an `after` list with the indexes of earlier children to wait for.
+    CHILDREN is a JSON list, @FILE, or - for standard input. Each child is an object whose `brief` field holds
+    its input. The fields `kind`, `queue`, `priority` and `effect_class` (allowed side effects) default to the
+    parent's. A child may also have a `task_id`, and an `after` list with the indexes of earlier children to
+    wait for.
 
     \b
     Example:
@@ -224,7 +226,7 @@ def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children:
 @options.prints
 @options.takes_store
 def fan_out(store: Tessera, emit: Any, task_id: str, fencing_token: int, children: Any) -> None:
-    """Split a task into up to 10,000 child tasks and wait for them.
+    """Split a task into up to 10,000 child tasks.
 
     Use this instead of `tessera split`, which allows only 100 children. CHILDREN is a JSON list, @FILE, or -
     for standard input, in the same format as for `tessera split`. Read the children's outputs with `tessera

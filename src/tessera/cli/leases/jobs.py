@@ -60,13 +60,13 @@ def register(store: Tessera, emit: Any, task_id: str, fencing_token: int, job_id
 @options.prints
 @options.takes_store
 def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
-    """Update the status, usage or cost of a recorded LLM call.
+    """Update the status, usage or cost of a job (a recorded LLM call).
 
     Values that you omit stay the same.
 
-    If the output shows the status `cancel_requested`, stop the job. Tessera sets that status when, for
-    example, the task is cancelled or its lease expires. If such a job gets no update for an hour, it becomes
-    `incomplete`. You can still record its cost after that.
+    If the output shows the status `cancel_requested`, cancel the call at your LLM provider. Tessera sets that
+    status when, for example, the task is cancelled or its lease expires. If the job then gets no update for
+    an hour, it becomes `incomplete`. You can still record its cost after that.
 
     If you mark a job as cancelled while its task is still leased, the attempt fails, as with `tessera submit
     --failed`.

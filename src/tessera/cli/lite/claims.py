@@ -1,4 +1,8 @@
-"""The `tessera lite` commands that claim tasks, list past claims and finish interrupted claims."""
+"""The `tessera lite` commands that claim tasks, list claims and recover from crashes.
+
+In a "lite" queue, every claim is written to an append-only log, so that outsiders can check which agent asked
+for a task first.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +49,10 @@ _claim_options = options.combined(
 def claim_next(store: Tessera, emit: Any, queue: str, **attempt: Any) -> None:
     """Claim the next task in a workspace's queue.
 
-    Prints the task, its lease, and the claim's position in the ordered log as proof. Exits with status 1 if
-    the claim is rejected, and with status 0 if there are no tasks.
+    Prints the task and its lease. Each claim is written to an append-only log, and the output includes the
+    log entry as proof that this agent asked first.
+
+    Exits with status 1 if the claim is rejected, and with status 0 if there are no tasks.
 
     \b
     Example:
@@ -63,7 +69,8 @@ def claim_next(store: Tessera, emit: Any, queue: str, **attempt: Any) -> None:
 def claim(store: Tessera, emit: Any, task_id: str, **attempt: Any) -> None:
     """Try to claim a specific task.
 
-    Another agent may win the task first. Exits with status 1 if the claim is rejected.
+    If several agents ask for the same task, only the first one gets it. Exits with status 1 if the claim is
+    rejected.
 
     \b
     Example:
@@ -104,8 +111,8 @@ def claims(store: Tessera, emit: Any, **filters: Any) -> None:
 def recover(store: Tessera, emit: Any) -> None:
     """Finish task claims that were interrupted, for example by a crash.
 
-    The ordered log decides whether each interrupted claim won its task. A running service does this
-    automatically.
+    Agents claim tasks by writing to an append-only log. For each unfinished claim, this command reads that
+    log to decide whether the agent gets the task. A running service does this automatically.
 
     \b
     Example:

@@ -1,4 +1,7 @@
-"""The `tessera lite` commands that audit the ordered log of task claims, or export that log."""
+"""The `tessera lite` commands for auditing which agent got each task.
+
+Agents claim tasks by writing to an append-only log. These commands verify and export that log.
+"""
 
 from __future__ import annotations
 
@@ -60,8 +63,9 @@ def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) 
 def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, claims: bool) -> None:
     """Export a log of task claims as JSON Lines, for an audit.
 
-    Each role (see `tessera lite role`) has an ordered log, called a topic, in which its agents claim tasks.
-    This command prints the messages in ROLE's log, in the format of the Hedera public ledger's read API.
+    Each role (see `tessera lite role`) has a log that records its agents' requests for tasks. This command
+    prints the entries in ROLE's log. They have the format used by Hedera, a public ledger that can host such
+    logs.
 
     With --claims, the command prints the store's own record of those claims instead. To check the two exports
     against each other, use the script from `tessera lite verifier`.
@@ -82,7 +86,7 @@ def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, c
 
 
 def _export_claims(store: Tessera, topic_id: str) -> None:
-    """Print as JSON Lines the store's record of each task claim made in the ordered log `topic_id`."""
+    """Print the stored task claims that belong to the log `topic_id`, as JSON Lines."""
     import msgspec
 
     after: str | None = None
@@ -100,10 +104,10 @@ def _export_claims(store: Tessera, topic_id: str) -> None:
 @options.prints
 @options.takes_store
 def secret(store: Tessera, emit: Any, workspace_id: str) -> None:
-    """Print the secret that hides a workspace's ids in the log.
+    """Print the secret that an auditor needs to match log entries to ids.
 
-    The ordered log of task claims may be public, so it contains keyed hashes in place of ids. Anyone who has
-    the secret can match those hashes to ids, so share the secret only with auditors. It is printed in hex.
+    The log of task claims may be public, so it contains keyed hashes in place of ids. Each workspace (tenant)
+    has its own secret for these hashes. Share the secret only with auditors. It is printed in hex.
 
     \b
     Example:
@@ -117,9 +121,10 @@ def secret(store: Tessera, emit: Any, workspace_id: str) -> None:
 @click.command()
 @click.argument("language", type=click.Choice(("python", "javascript")))
 def verifier(language: str) -> None:
-    """Print a standalone script that verifies exported messages.
+    """Print a standalone script that audits a log of task claims.
 
-    The script checks the output of `tessera lite export`, and runs without Tessera.
+    The script reads the output of `tessera lite export`. It checks that the log is intact and works out which
+    agent claimed each task first. It runs without Tessera.
 
     \b
     Example:

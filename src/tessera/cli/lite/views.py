@@ -163,7 +163,7 @@ def secret(response: models.WorkspaceSecret) -> Renderable:
 
 @view
 def made_topic(response: models.MadeTopic) -> Renderable:
-    """Render the id of a new Hedera topic (ordered log), and the command that assigns it to a role."""
+    """Render the id of a new log on the Hedera public ledger, and the command to start using it."""
     topic_id = response.topic_id
     return Text(f"Created topic {topic_id}. To use it: tessera lite role define … --topic {topic_id}")
 

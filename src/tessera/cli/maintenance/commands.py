@@ -92,7 +92,7 @@ def verify(
 
         if roots:
             raise click.UsageError(
-                "--root cannot be combined with COMMIT: it applies only to checking the store"
+                "--root cannot be combined with COMMIT: omit COMMIT to check the store against a saved root"
             )
         source = click.get_current_context().get_parameter_source("url")
         compares = receipts or source is click.core.ParameterSource.COMMANDLINE
@@ -180,8 +180,9 @@ def new_epoch(url: str, emit: Any, yes: bool) -> None:
 def doctor(url: str, emit: Any) -> None:
     """Diagnose problems with the store and suggest fixes.
 
-    Checks the database file, disk space, locks, the clock and overdue work. In a repository with a
-    `swarm.toml`, also states what the sandbox enforces. Changes nothing. Exits 1 if a problem needs action.
+    Checks the database file, disk space, locks, the clock, and whether expired leases and due retries are
+    being processed. In a repository with a `swarm.toml`, also states what the sandbox enforces. Changes
+    nothing. Exits 1 if a problem needs action.
 
     \b
     Example:

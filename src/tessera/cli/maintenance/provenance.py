@@ -34,8 +34,8 @@ def signing_key(emit: options.Body, rotate: bool) -> None:
     When Tessera merges an agent's branch, it signs a record of the merge with this machine's private key.
     `tessera verify COMMIT` checks that signature with the public key.
 
-    The key pair is created on first use. To trust the key in another clone, run `git config --add
-    tessera.trustedKey KEY` there, or pass it to `tessera verify --trust`.
+    The key pair is created on first use. To trust the public key in another clone, run `git config --add
+    tessera.trustedKey KEY` there. To trust it just once, use `tessera verify --trust KEY`.
 
     \b
     Example:

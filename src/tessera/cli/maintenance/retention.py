@@ -108,7 +108,7 @@ def set_(
             if not yes:
                 click.confirm("Set the retention period?", abort=True, err=True)
     elif dry_run:
-        raise click.UsageError(f"--dry-run has nothing to preview, because {FOREVER!r} keeps all data")
+        raise click.UsageError(f"--dry-run has nothing to preview: a period of {FOREVER!r} removes no data")
     emit(store.set_retention(what, name, days))
 
 

@@ -114,7 +114,7 @@ def _with(settings: dict[str, Any], key: str, name: str, entry: Entry | None, pa
     after = copy.deepcopy(settings)
     servers = after.setdefault(key, {})
     if not isinstance(servers, dict):
-        raise InvalidRequest(f"{path}: {key} has an unexpected structure; edit it by hand")
+        raise InvalidRequest(f"{path}: {key} must map server names to their settings; fix the file by hand")
     if entry is not None:
         servers[name] = entry
     else:

@@ -24,10 +24,11 @@ log = logging.getLogger("tessera.mcp")
 
 
 def serve(url: str, key: str | None, form: tool_server.Form, *, held: bool = False) -> None:
-    """Serve the MCP tools in `form` over stdin and stdout, until stdin is closed.
+    """Serve Tessera's MCP tools over stdin and stdout, until stdin is closed.
 
-    Set `held` if a worker has already claimed a task for the agent. The tools that claim tasks, submit
-    results and answer questions are then omitted.
+    `form` selects the set of tools, and whether they are the compact versions. Set `held` if a worker has
+    already claimed a task for the agent. The tools that claim tasks, submit results and answer questions are
+    then omitted.
     """
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     asyncio.run(_serve(url, key, form, held))

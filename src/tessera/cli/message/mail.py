@@ -91,10 +91,10 @@ def sent(
 ) -> None:
     """List the messages that an agent has sent.
 
-    The header says whether the list is complete. `since T` means that it has every message sent since T, a
-    Unix time in milliseconds. `partial` means that a send is still running or was interrupted. `unavailable`
-    means that the agent has no ledger (its record of sent messages). The command fails if the ledger is
-    damaged.
+    The first line of output says whether the list is complete. `since T` means that it has every message sent
+    since T, a Unix time in milliseconds. `partial` means that a send is still running or was interrupted.
+    `unavailable` means that the agent has no ledger (its record of sent messages). The command fails if the
+    ledger is damaged.
 
     \b
     Example:
@@ -114,10 +114,10 @@ def sent(
 
 
 def _check_recipient(mail: Mail, sender: str, to: str) -> None:
-    """Raise `UsageError` if the user passed an agent's address to `--to`, which takes an id.
+    """Raise `UsageError` if `tessera message sent --to` was given an address instead of an agent id.
 
-    An address would match no messages, and the user might conclude that nothing was sent to that agent. An
-    unknown id only causes a warning, because an empty list is then correct.
+    The option filters by id. An address such as `dev4.reviewer` would give an empty list, as if nothing had
+    been sent to that agent. An unknown id only causes a warning.
     """
     from tessera.messages.errors import AmbiguousAgent
 

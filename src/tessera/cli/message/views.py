@@ -1,4 +1,7 @@
-"""Text output of the mail commands. The wording matches other tools that use the same file format."""
+"""Text output of the `tessera message` commands.
+
+Keep the wording stable: it matches that of other implementations of this mailbox format.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ def certain_count(history: json_rows.SentMessages) -> int:
     """
     if isinstance(history.coverage, json_rows.Unavailable):
         raise IncompleteCoverage(
-            "cannot count sent messages: this agent has no ledger (record of sent messages)"
+            "cannot count sent messages: no ledger of this agent's sent messages has been started"
         )
     if isinstance(history.coverage, json_rows.Partial):
         raise IncompleteCoverage(

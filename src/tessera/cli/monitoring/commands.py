@@ -74,7 +74,7 @@ def health(store: Tessera, emit: Any) -> None:
 @options.prints
 @options.takes_store
 def events(store: Tessera, emit: Any, after: int, limit: int, follow: bool) -> None:
-    """Print a page of the event log, or follow it with one line per event.
+    """Print a page of the event log, or follow new events.
 
     \b
     Example:

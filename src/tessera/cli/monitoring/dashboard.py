@@ -222,8 +222,9 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
 def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
     """Yield one row for each kind of problem that blocks tasks in a queue.
 
-    A blocked task resumes automatically once the problem is fixed, so most rows cannot be answered. The
-    exception is a check that already fails on the target branch, where the user's answer has an effect.
+    Most of these rows are only informational, because the tasks resume once the problem is fixed. If the
+    tests already fail on the target branch, the row also lets the user answer a question about how to
+    proceed.
     """
     groups: dict[tuple[str, blockers.Kind | None], list[models.Question]] = {}
     for question in questions:

@@ -37,7 +37,8 @@ def open_pull_requests(
 def user_task_id(task: models.TaskView) -> str:
     """Return the id of the task that the user originally enqueued.
 
-    `task` is one of its follow-ups: a merge task, a retry, or a task to make requested changes.
+    `task` is a later task that Tessera created for the same work: a merge task, a retry, or a task to make
+    requested changes.
     """
     if task.kind == landings.KIND:
         return landings.original_id(task.brief["task"])
@@ -65,9 +66,8 @@ def _links(
 
 
 def _may_have_one(landing: models.TaskView) -> bool:
-    """Return True if the merge task `landing` may already have a pull request.
+    """Return False if the merge task `landing` is too new to have a pull request.
 
-    A pull request is opened only after a merge task has been claimed. So there may be one if this merge task
-    has had an attempt, or if it follows an earlier merge task for the same work.
+    That is the case if it is the first merge task for its branch and has never been claimed.
     """
     return bool(landing.attempts or landing.requeued_from or user_task_id(landing) != landing.brief["task"])

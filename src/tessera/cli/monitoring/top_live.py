@@ -62,8 +62,8 @@ class LiveView:
     def run(self) -> None:
         """Run the dashboard until the user quits.
 
-        To answer a question, the dashboard switches back to the terminal's normal screen, where text can be
-        edited and pasted. Both SIGTERM and Ctrl-C restore the terminal before exiting.
+        While the user types an answer to a question, the dashboard is hidden so that text can be edited and
+        pasted as usual. Both SIGTERM and Ctrl-C restore the terminal before exiting.
         """
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         while action := self._watch():
@@ -111,8 +111,8 @@ class LiveView:
     def _may_pause(self) -> bool:
         """True if the selected row has a queue that can be paused or resumed.
 
-        The dashboard does not offer to pause the internal queue that holds questions about agents' budgets. A
-        user might expect that to stop the agents, but it would only stop the questions.
+        The internal queue for budget approvals cannot be paused here. Pausing it would look like a way to
+        stop the agents, but they would keep running.
         """
         queue = self._row.queue
         return queue in self._dashboard.paused or queue not in ("", approvals.QUEUE)
@@ -132,11 +132,11 @@ class LiveView:
         self._due_us = now_us + max(REFRESH_US, BACKOFF_FACTOR * (now_us - began_us))
 
     def _keep_selection(self) -> None:
-        """Choose the selected row after a refresh. Normally the same row stays selected.
+        """Choose which row is selected after a refresh.
 
-        If the selected row is gone, the row now at its position is selected, unless the old row's details are
-        open. A row with a question is selected automatically, unless the user has moved the selection or is
-        already on a question or a failed task.
+        The same row normally stays selected. If that row is gone, its replacement at the same position is
+        selected. Until the user moves the selection, it jumps from rows that need no action to the first
+        question. The selection never changes while a task's details are open.
         """
         rows, old = self._dashboard.rows, self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]

@@ -127,8 +127,10 @@ def show(store: Tessera, emit: Any, queue: str | None, all_queues: bool, **page:
 def pause(store: Tessera, emit: Any, queue: str, seconds: float, **fields: Any) -> None:
     """Stop tasks from starting for a while.
 
-    Use this when a provider responds with "too many requests". A DURATION of 0 ends the pause. If the
-    resource's limit was defined with --all-queues, the pause applies to every queue.
+    Use this when a provider responds with "too many requests". A DURATION of 0 ends the pause.
+
+    Use --kind or --resource to pause only some of the queue's tasks. A resource that was defined with `limits
+    define --all-queues` is paused in every queue.
 
     \b
     Example:

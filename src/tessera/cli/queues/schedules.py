@@ -89,8 +89,9 @@ def schedules() -> None:
 def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
     """Create a schedule or change its settings.
 
-    An existing schedule keeps the settings that you omit. Tasks are created only while `tessera serve` or
-    `tessera work` is running, or when you run `tessera reap`.
+    An existing schedule keeps the settings that you omit. Scheduled tasks are created only while `tessera
+    serve` or `tessera work` is running. Without either, run `tessera reap` regularly to create the tasks that
+    are due.
 
     \b
     Example:

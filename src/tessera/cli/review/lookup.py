@@ -54,7 +54,7 @@ class Decided(Struct, frozen=True):
 class Pending:
     """A review that is waiting for a person's verdict.
 
-    A review is requested by asking a question in the store. The answer to `question` is the verdict.
+    Tessera stores each review request as a question for a person, and the verdict as the answer.
     """
 
     question: Question
@@ -68,28 +68,26 @@ class Pending:
     def require_commit(self, commit: str | None) -> None:
         """Raise an error unless `commit` identifies the commit that is under review.
 
-        `commit` may be None in a task's first review. In later reviews it is required, because the user may
-        have read an older commit.
+        `commit` may be None in a task's first review. Once the agent has revised its work, `commit` is
+        required, so that a user who read the old version cannot approve the new one by accident.
         """
         review, show = self.review, questions.command_for(self.task_id)
         if commit is None:
             if review.is_repeat:
                 raise InvalidRequest(
-                    f"{self.task_id} has had more than one commit, so name the one that you have read with"
-                    f" --commit. To read the current one: {show}"
+                    f"{self.task_id} has had more than one commit, so use --commit to say which one"
+                    f" you reviewed. To read the current one: {show}"
                 )
         elif len(commit) < COMMIT_CHARS_MIN:
             raise InvalidRequest(f"--commit needs at least {COMMIT_CHARS_MIN} characters of the commit's id")
         elif not review.commit.startswith(commit.lower()):
-            raise InvalidState(
-                f"{commit} is not the commit that waits for a review. To see the current commit: {show}"
-            )
+            raise InvalidState(f"{commit} is not the commit under review. To see the current commit: {show}")
 
     def decide(self, store: Tessera, verdict: Verdict) -> Decided:
-        """Record `verdict` in the store as the answer to the review's question.
+        """Record the user's verdict on this review in the store.
 
-        The store raises an error if the caller submitted the commit under review, or if the review already
-        has a verdict.
+        Raise an error if the review already has a verdict, or if the caller is trying to review their own
+        commit.
         """
         store.answer(self.question.question_id, questions.answer_for(self.review, verdict))
         return Decided(self.task_id, self.review.commit, self.review.title, verdict)
@@ -133,7 +131,7 @@ def of_task(store: Tessera, task_id: str) -> Pending:
 
 
 def of_question(store: Tessera, asked: Question) -> Pending:
-    """Return the review that the question `asked` requests a verdict on.
+    """Load the review for `asked`, a question that asks a person to review a branch.
 
     Raise `NotFound` if a newer diff has replaced that review.
     """
