@@ -28,7 +28,8 @@ class Provider(NamedTuple):
 class Directory(NamedTuple):
     """A directory in which an agent program keeps the user's files, such as `~/.claude`.
 
-    Its path is `$variable/subdirectory`. If the variable is not set, the path is `~/default`.
+    If the environment variable named by `variable` is set, the path is its value joined with `subdirectory`.
+    Otherwise the path is `default`, relative to the home directory.
 
     A sandboxed agent gets a private replacement for the directory. The replacement has only the files listed
     in `copied`, `linked`, `logins` and `placeholders`, so the user's conversations stay outside the sandbox.

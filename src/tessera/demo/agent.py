@@ -27,9 +27,9 @@ _ids = itertools.count(1)
 
 
 class Agent:
-    """One Agent Client Protocol session of the scripted agent.
+    """A fake coding agent for the demo, which makes the edits listed in `script.toml`.
 
-    It keeps no state, because the prompt and the worktree show what is left to do.
+    Each instance serves one Agent Client Protocol session.
     """
 
     def __init__(self, tools: list[str], pause_seconds: float) -> None:
@@ -134,7 +134,10 @@ def serve(pause_seconds: float) -> None:
 
 
 def review(pause_seconds: float) -> None:
-    """Read a review prompt from stdin and print a verdict: approve, unless `script.toml` objects."""
+    """Read a review prompt from stdin and print a verdict as JSON.
+
+    Request changes if the prompt matches an `objection` in `script.toml`. Otherwise approve.
+    """
     prompt = sys.stdin.read()
     objections = [task["objection"] for task in SCRIPT["tasks"] if "objection" in task]
     comment = next((objection["comment"] for objection in objections if objection["to"] in prompt), None)

@@ -76,7 +76,8 @@ def created(directory: Path | None, pause_seconds: float) -> Iterator[Scratch]:
     """Context manager that creates the demo in `directory` (default: a temporary directory).
 
     It also changes `os.environ`, so that the demo ignores the user's Tessera and git settings. Raise
-    `InvalidRequest` if the directory has other content, or if a demo is running in it.
+    `InvalidRequest` if a demo is running in the directory, or if the directory is neither empty nor left from
+    an earlier demo.
     """
     if shutil.which("git") is None:
         raise InvalidRequest("the demo needs git, which is not in the PATH: install it and try again")

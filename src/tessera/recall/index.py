@@ -38,10 +38,11 @@ STEP, DEAD_END = 0, 1
 
 
 def index_record(tx: Transaction, row: RecordRow, brief: str = "", together: int = 1) -> None:
-    """Index a record's latest version.
+    """Add the latest version of a JSON record to the search index.
 
-    `together` is the number of records in the same write. Those records share one size limit for indexed
-    text. If the record describes a dead task, `brief` is the start of that task's input.
+    `together` is the number of records in the same write, which share one size limit for indexed text.
+    `brief` is used only for tombstones (records of permanently failed tasks), and is the start of the failed
+    task's input.
     """
     share = plain_text.share_of(together)
     _index_value(tx, row.store, row.key, row.version, row.value.encode(), brief, share)
@@ -59,7 +60,7 @@ def index_object(tx: Transaction, bucket: str, row: ObjectRow, beginning: bytes)
 
 
 def beginning(tx: Transaction, publication: Publication) -> bytes:
-    """Return the first bytes of an uploaded file that is about to be stored as an object."""
+    """Return the first bytes of an uploaded file. Only this part of a file is indexed for search."""
     known = None if publication.known is None else publication.known.upload
     return _beginning(tx, publication.staged.upload or known)
 
@@ -67,8 +68,8 @@ def beginning(tx: Transaction, publication: Publication) -> bytes:
 def brief_beginning(tx: Transaction, task_id: str) -> str:
     """Return the start of a task's input as plain text, for the search index.
 
-    Return an empty string if the input is unreadable. Also return an empty string for a task in a workspace
-    (a tenant with private queues), because keys outside the workspace can search the index.
+    Return an empty string if the input is unreadable or the task belongs to a tenant's private workspace.
+    Other tenants can search the index, so private input must stay out of it.
     """
     row: ChunkRow | None = tx.one("brief_beginning", task_id=task_id, bytes=TRIGGER_CHARS_MAX)
     if row is None or not row.bytes:  # SQLite's substr of an empty blob is NULL
@@ -90,8 +91,7 @@ def needs_backfill(tx: Transaction) -> bool:
 def catch_up(tx: Transaction, runtime: Runtime) -> int:
     """Index the next batch of records or objects that were stored before an upgrade, in key order.
 
-    This runs as background maintenance. The maintenance loop adds up return values to count the tasks that it
-    has changed, so this always returns 0.
+    Always return 0: a maintenance job returns the number of tasks that it changed, and indexing changes none.
     """
     row = tx.one("catch_up_from")
     if row is None:
@@ -177,7 +177,10 @@ def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: st
 def reflex_index_statements(
     store: str, key: str, warns: int, text: str
 ) -> list[tuple[str, dict[str, object]]]:
-    """Return the SQL statements and parameters that index a reflex (saved procedure) or dead task."""
+    """Return the SQL statements, with parameters, that make `text` searchable by `match_reflex`.
+
+    `warns` is 0 if `text` describes when a saved procedure applies, and 1 if it describes a failed task.
+    """
     params: dict[str, object] = dict(store=store, key=key, warns=warns)
     return [
         ("index_reflex", params | dict(text=indexable(text))),
@@ -191,10 +194,9 @@ def _index_noun(tx: Transaction, noun: NounRow) -> None:
 
 
 def _index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
-    """Index a record that describes a reflex (a saved procedure) or a dead task.
+    """Index a saved procedure (`warns` is 0) or a failed task (`warns` is 1) for similarity search.
 
-    `text` is None if the record is not a valid description of either. The record is then indexed with empty
-    text.
+    `text` is what queries are compared with. It is None for a malformed record, which gets empty text.
     """
     params = dict(store=store, key=key, warns=warns)
     tx.write("add_reflex", **params, text=text or "")

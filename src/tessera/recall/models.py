@@ -15,10 +15,10 @@ Home = Literal["store", "bucket"]
 
 
 class SearchNouns(Model, frozen=True):
-    """A full-text search request, in any language.
+    """A full-text search of stored JSON records and files. `query` is plain text in any human language.
 
-    `store` limits the search to a record store and `bucket` to a bucket. If both are given, both are
-    searched. By default, everything is searched.
+    Set `store` to search one collection of records, `bucket` to search one bucket of files, or both. By
+    default, everything is searched.
     """
 
     query: Query
@@ -28,11 +28,11 @@ class SearchNouns(Model, frozen=True):
 
 
 class NounScent(Answer, frozen=True):
-    """One search result: a preview ("scent") of a stored record or file ("noun").
+    """One search result: the title and a short summary of a stored JSON record or file.
 
-    The title and summary together have at most 150 tokens, at four bytes per token. `ref` is `store/key` for
-    a record and `bucket/key` for a file (object). `bucket` is null for a record, and `store` is null for an
-    object. `size` is in bytes.
+    The title and summary together have at most 150 tokens, at four bytes per token. For a record, `ref` is
+    `store/key` and `bucket` is null. For a file, `ref` is `bucket/key` and `store` is null. `size` is in
+    bytes.
     """
 
     ref: str
@@ -48,16 +48,18 @@ class NounScent(Answer, frozen=True):
 
 
 class Nouns(Answer, frozen=True):
-    """The stored records and files (together called nouns) that match a search, best match first."""
+    """The results of a search of stored JSON records and files, best match first."""
 
     nouns: list[NounScent]
 
 
 class NounRef(Model, frozen=True):
-    """A reference to a JSON record in a record store, or to a file (object) in a bucket.
+    """The address of a stored JSON record or file.
 
-    `place` is the name of the store or bucket. If a store and a bucket have the same name, set `home` to
-    `store` or `bucket` to choose. By default the bucket is tried first.
+    Attributes:
+        place: The name of the record store or file bucket that contains it.
+        key: Its key in that store or bucket.
+        home: Whether `place` is a `store` or a `bucket`. By default both are tried, the bucket first.
     """
 
     place: Name
@@ -89,7 +91,7 @@ class Noun(Answer, frozen=True):
 
 
 class ReadNoun(NounRef, frozen=True):
-    """A request to read up to `length` bytes of a record or object as text, starting at offset `first`."""
+    """A request to read up to `length` bytes of a stored record or file, from byte offset `first`."""
 
     version: Version | None = None
     first: After = 0
@@ -97,7 +99,7 @@ class ReadNoun(NounRef, frozen=True):
 
 
 class NounText(Answer, frozen=True):
-    """A slice of the text of a record or object. A slice never splits a character.
+    """Part of a stored JSON record or file, as text. It always ends on a character boundary.
 
     `text` has `length` bytes starting at offset `first`, and `size` is the total size. `next` is the offset
     of the next slice, or null at the end.
@@ -113,9 +115,10 @@ class NounText(Answer, frozen=True):
 
 
 class MatchReflex(Model, frozen=True):
-    """A request for the reflexes (saved procedures) and dead tasks that resemble planned work.
+    """A request for advice before starting the work that `query` describes.
 
-    `query` describes the work to be done.
+    The response lists saved instructions for similar situations ("reflexes"), and warns of similar tasks that
+    failed permanently.
     """
 
     query: Query
@@ -136,7 +139,7 @@ class ReflexMatch(Answer, frozen=True):
 
 
 class DeadEnd(Answer, frozen=True):
-    """A dead task that is similar to the query. `error` is the task's last error."""
+    """A warning that a task similar to the planned work failed permanently. `error` is its last error."""
 
     task_id: str
     kind: str
@@ -145,7 +148,11 @@ class DeadEnd(Answer, frozen=True):
 
 
 class Recalled(Answer, frozen=True):
-    """The saved procedures (`matches`) and dead tasks (`warnings`) that match a query, best first."""
+    """Advice for a planned piece of work, best match first.
+
+    `matches` lists saved instructions for similar situations. `warnings` lists similar tasks that failed
+    permanently.
+    """
 
     matches: list[ReflexMatch]
     warnings: list[DeadEnd]

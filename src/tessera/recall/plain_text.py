@@ -168,10 +168,7 @@ def _lines_of(value: Any) -> Iterator[str]:
 
 
 def share_of(nouns: int) -> int:
-    """Return the maximum bytes of text to index for each record or object in a batch write.
-
-    `nouns` is the number of records or objects in the batch.
-    """
+    """Return how many bytes of text to index per item when `nouns` items are written in one batch."""
     return min(NOUN_TEXT_BYTES_MAX, BATCH_TEXT_BYTES_MAX // nouns)
 
 

@@ -6,9 +6,10 @@ from tessera.core.rows import Row
 
 
 class NounRow(Row, frozen=True):
-    """The indexed title and text of the latest version of a record or object.
+    """The search index's entry for a stored JSON record or file: its title and extracted text.
 
-    `in_bucket` is 1 for an object and 0 for a record. `place` is the name of the bucket or record store.
+    For a file, `in_bucket` is 1 and `place` is its bucket. For a record, `in_bucket` is 0 and `place` is its
+    record store.
     """
 
     in_bucket: int
@@ -22,7 +23,7 @@ class NounRow(Row, frozen=True):
 
 
 class FoundNoun(NounRow, frozen=True):
-    """An indexed record or object that matches a query. A higher `rank` is a better match."""
+    """A search index entry that matches a query. A higher `rank` is a better match."""
 
     rank: float
 
@@ -38,7 +39,7 @@ class ReflexRow(Row, frozen=True):
 
 
 class VersionRow(Row, frozen=True):
-    """One version of a record or object."""
+    """One version of a stored JSON record or file."""
 
     version: int
     size: int

@@ -1,7 +1,9 @@
-"""Read-only operations that search and read records, objects and reflexes.
+"""Read-only operations that search and read stored JSON records and files.
 
-A reflex is a saved procedure: a record with a `trigger` that describes a situation, and the `step` to take in
-that situation. The index is updated with every write, so results always reflect the latest commit.
+Every write also updates the search index, so results always reflect the latest commit.
+
+`match_reflex` searches saved procedures ("reflexes"). Each is a record with a `trigger` that describes a
+situation, and the `step` to take in that situation.
 """
 
 from __future__ import annotations
@@ -52,11 +54,12 @@ T = TypeVar("T")
 
 
 def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: SearchNouns) -> Nouns:
-    """Search records and objects by text. Results are sorted best first and have at most 150 tokens each.
+    """Search stored JSON records and files by text, and return short previews, best match first.
 
     Results that contain all words of the query come first. If there are too few, results that contain any
-    word are added. If there are still no results, the words are matched as prefixes. An unknown bucket fails
-    with `not_found`.
+    word are added. If there are still no results, the words are matched as prefixes.
+
+    Each preview has at most 150 tokens. Fails with `not_found` if the request's `bucket` does not exist.
     """
     grants.require_store_scope(caller)
     if request.bucket is not None:
@@ -78,7 +81,7 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
 
 
 def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) -> Noun:
-    """Return the metadata and recent versions of a noun (a stored record or file), not its content."""
+    """Return the metadata and recent versions of a stored JSON record or file, without its content."""
     grants.require_store_scope(caller)
     bucket, version = _head(tx, request)
     if bucket is not None:
@@ -108,7 +111,7 @@ def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) ->
 
 
 def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNoun) -> NounText:
-    """Read a byte range of a noun (a stored JSON record or file) as text.
+    """Read a byte range of a stored JSON record or file as text.
 
     A file is verified against its hash first. Content that is not UTF-8 is rejected and must be read with
     `get_object`.
@@ -219,12 +222,14 @@ def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
 def _candidates(
     tx: Transaction, by_words: str, found: Sequence[Phrase], by_parts: str, misspelt: list[str]
 ) -> list[ReflexRow]:
-    """Find the indexed rows that may match a query. The caller scores them.
+    """Search the index by whole words and by trigrams, and return the unscored matches.
 
-    `found` holds the query's words that are in the index. The SQL statement `by_words` searches for them.
-
-    The other words may be misspelled. `misspelt` holds their three-letter pieces, and the SQL statement
-    `by_parts` searches for those.
+    Args:
+        tx: The transaction.
+        by_words: The name of the SQL statement that searches by whole words.
+        found: The query's words that occur in the index.
+        by_parts: The name of the SQL statement that searches by trigrams.
+        misspelt: The trigrams of the query's remaining words, which may be misspelled.
     """
     rows: list[ReflexRow] = []
     if found:
@@ -252,7 +257,7 @@ def _match(tx: Transaction, key: str, score: float) -> ReflexMatch | None:
 
 
 def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
-    """Build the `match_reflex` result which warns that a similar task (with id `key`) has failed.
+    """Build a search result that warns about the permanently failed task whose id is `key`.
 
     Returns None if the record of the failure is missing or damaged, or if the task was requeued and has
     succeeded.

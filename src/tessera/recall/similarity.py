@@ -18,9 +18,9 @@ _SEPARATORS = re.compile(r"[\W_]+")
 
 
 def trigger_of(value: Any) -> str | None:
-    """Return the normalized `trigger` of a reflex: the text that says when its procedure applies.
+    """Return the normalized `trigger` text of a saved procedure, or None if `value` is malformed.
 
-    Returns None if `value` lacks a `step` field or a non-empty `trigger` string.
+    A saved procedure is a JSON object with a `trigger` (when it applies) and a `step` (what to do).
     """
     if not isinstance(value, dict) or "step" not in value:
         return None

@@ -1,4 +1,4 @@
-"""Build the summary ("scent") of a search result: at most 150 tokens of excerpts, without an LLM."""
+"""Build the summary of a search result from up to 150 tokens of excerpts, without an LLM."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _BEFORE_CHARS = 60  # context shown before a match in a long line
 
 
 class Scent(Struct, frozen=True):
-    """A search result's summary, its size in tokens, and how much of the query the result matches."""
+    """The summary of one search result. `tokens` is the estimated size of the title plus the summary."""
 
     summary: str
     tokens: int
@@ -72,9 +72,10 @@ def _best_line(lines: Sequence[str], terms: Sequence[Phrase]) -> tuple[int, int]
 
 
 def _share(text: str, in_one_line: int, terms: Sequence[Phrase]) -> float:
-    """Return the fraction of `terms` that a text contains.
+    """Return the fraction of the search `terms` that occur in `text`.
 
-    The search index already matched the text, so at least one term is always counted.
+    `in_one_line` is the number of terms in the best-matching line. If that line has them all, `text` is not
+    scanned. The result is never 0, because the search index has already matched `text`.
     """
     if in_one_line < len(terms):
         normalized = folded(text)

@@ -51,14 +51,13 @@ EVENT_MASK: Final = sum(
 
 
 class Counting:
-    """Accumulates statistics per minute, queue, worker and model.
+    """Accumulates statistics per minute, queue, worker and model from one batch of events.
 
-    Waiting and run times span two events, which may be processed in different batches. So the start time is
-    saved between batches.
+    A task's wait or run can begin in one batch and end in a later batch, so its start time is tracked too.
 
     Attributes:
         tallies: The totals so far.
-        marks: By task id, when the task's current wait or run began, or None if the task is doing neither.
+        marks: Maps a task id to the start time of its current wait or run, or to None if that has ended.
         stored: The ids of the tasks whose start time was saved by an earlier batch.
     """
 
@@ -137,7 +136,7 @@ class Counting:
         return tokens
 
     def add_change(self, change: UncountedChange) -> None:
-        """Add a direct adjustment to the totals, such as the history of an imported task."""
+        """Add counts that do not come from the event log, such as an imported task's past attempts."""
         worker = change.worker or (UNKNOWN if change.jobs else "")
         self.tallies[change.at // _MINUTE_US * 60, change.queue, worker, change.model].add(
             Tally(

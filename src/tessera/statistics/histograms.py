@@ -1,4 +1,4 @@
-"""Histograms of durations that can be merged without losing precision.
+"""Compact histograms of durations, for estimating percentiles.
 
 Each bin is 9% wider than the one before it. A percentile is reported as the geometric middle of its bin, so
 it is within 4.5% of the true value. Durations under 0.1 ms are reported as 0.
@@ -26,7 +26,7 @@ _bin_of: Final = partial(bisect_right, _BOUNDS_US)
 
 
 def of_durations(durations_us: Iterable[int]) -> str:
-    """Return the histogram of durations in microseconds."""
+    """Build a histogram from durations in microseconds, encoded as `bin,count,bin,count,`."""
     counts: dict[int, int] = {}
     for index in map(_bin_of, durations_us):
         counts[index] = counts.get(index, 0) + 1
@@ -34,12 +34,12 @@ def of_durations(durations_us: Iterable[int]) -> str:
 
 
 def compact(histogram: str) -> str:
-    """Return an equivalent histogram that lists each bin once."""
+    """Shorten an encoded histogram by adding up the counts of repeated bins."""
     return histogram and _encode(_decode(histogram))
 
 
 def without(histogram: str, part: str) -> str:
-    """Return a histogram without the durations in `part`."""
+    """Subtract the histogram `part` from `histogram`, bin by bin."""
     if not histogram:
         return histogram
     counts = _decode(histogram)

@@ -36,8 +36,8 @@ class AskStatistics(Model, frozen=True):
 class StatisticsUpdated(Answer, frozen=True):
     """The result of updating the stored statistics.
 
-    `counted` is the number of events, LLM calls and adjustments that were added. If `more` is true, call
-    again to add the rest.
+    `counted` is the number of items processed, such as events and LLM calls. If `more` is true, call again to
+    process the rest.
     """
 
     counted: int
@@ -70,10 +70,10 @@ class Totals(Answer, frozen=True):
 
 
 class Series(Answer, frozen=True):
-    """The statistics of one queue, worker or model. Each list has one value per bucket.
+    """The statistics of one queue, worker or LLM over time. Each list has one value per time bucket.
 
-    `backlog` is the number of unfinished tasks at the end of the bucket. It is null for workers and models,
-    and where it is unknown. Models have only LLM call counts, costs and tokens.
+    `backlog` is the number of unfinished tasks at the end of each time bucket, or null if unknown. Only
+    queues have a backlog. An LLM's series has only call counts, costs and tokens.
     """
 
     name: str
@@ -97,7 +97,8 @@ class Statistics(Answer, frozen=True):
     only the total if the request did not set `by`. `omitted` is the number of series cut off by the request's
     `limit`. `others` is their sum, or null if there are none.
 
-    `complete` is false while history is still being read, and `progress` is the fraction that has been read.
+    `complete` is false while Tessera is still computing statistics from past events. `progress` is the
+    fraction of that work that is done.
     """
 
     since: str

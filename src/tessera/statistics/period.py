@@ -18,7 +18,7 @@ _HISTORY: Final = "minutes are kept for 26 hours, hours for 35 days and days for
 
 
 class Period(NamedTuple):
-    """A period that consists of whole buckets of `step` seconds."""
+    """The time range of a statistics report, divided into time buckets of `step` seconds each."""
 
     since: int
     until: int
@@ -26,12 +26,16 @@ class Period(NamedTuple):
 
     @property
     def starts(self) -> range:
-        """The start of each bucket."""
+        """The start time of each interval in the period, in Unix seconds."""
         return range(self.since, self.until, self.step)
 
     @property
     def span(self) -> int:
-        """The coarsest stored resolution (a day, an hour or a minute) that divides `step`, in seconds."""
+        """The resolution, in seconds, of the stored statistics to read for this period.
+
+        Statistics are stored per day, hour and minute. This is the largest of those units that divides
+        `self.step` evenly.
+        """
         return next(span for span in _SPANS if self.step % span == 0)
 
 
@@ -48,7 +52,7 @@ def period_of(request: AskStatistics, now_us: int) -> Period:
         if is_kept and len(period.starts) <= _DEFAULT_BUCKETS_MAX:
             break
     if not is_kept:
-        raise InvalidRequest(f"since: too long ago ({_HISTORY}): choose a later time or longer buckets")
+        raise InvalidRequest(f"since: too long ago ({_HISTORY}): move it later or raise `bucket_seconds`")
     if len(period.starts) > STATISTICS_BUCKETS_MAX:
         raise InvalidRequest(
             f"the period has more than {STATISTICS_BUCKETS_MAX:,} buckets: shorten it or raise bucket_seconds"

@@ -1,7 +1,8 @@
-"""Settings for updating the stored statistics on Cloudflare D1.
+"""List the statistics queries that the Cloudflare D1 backend must not check for conflicts.
 
-D1 has no interactive transactions, so the backend retries a transaction if anything that it read has changed
-by commit time. The queries listed here are exempt from that check.
+The D1 backend normally retries a transaction if anything that it read has changed by commit time. The queries
+listed here read data that changes constantly, such as the event log. If they were checked, a statistics
+update on a busy store would retry forever.
 """
 
 from __future__ import annotations

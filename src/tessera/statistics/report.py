@@ -133,8 +133,8 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
 def _ranks(totals: dict[Group, Tally], request: AskStatistics) -> dict[Group, tuple[float, ...]]:
     """Return a sort key for each queue, worker or model, according to `request.order`.
 
-    Higher keys come first. For `slowest`, percentiles are expensive, so a group that cannot reach the top
-    `request.limit` gets an empty key.
+    Higher keys come first. Sorting by `slowest` needs percentiles, which are expensive. So entries that are
+    clearly too fast to be among the first `request.limit` results get an empty key.
     """
     rank = _RANKS[request.order]
     if request.order != "slowest":
@@ -159,7 +159,10 @@ def _sum(tallies: Iterable[Tally]) -> Tally:
 
 
 def _backlog(values: Sequence[Tally], end: int | None, period: Period, now: int) -> list[int | None]:
-    """Return the backlog after each bucket, working backwards from the backlog at the end of the period."""
+    """Return the number of unfinished tasks at the end of each time bucket in `period`.
+
+    The numbers are computed backwards from `end`, the number at the end of the whole period.
+    """
     if end is None:
         return [None] * len(values)
     after = list(accumulate((-tally.opened for tally in values[:0:-1]), initial=end))[::-1]

@@ -59,9 +59,9 @@ def is_behind(tx: Transaction, until: int, serials: str | None = None) -> bool:
 
 
 def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
-    """Add one batch of new events, LLM calls and adjustments to the stored statistics.
+    """Add one batch of new activity, such as events and LLM calls, to the stored statistics.
 
-    Write nothing if there are none.
+    Write nothing if there is no new activity.
     """
     cursor: RollupCursor = tx.one("rollup_cursor")
     counting, page = Counting(kept_from(60, tx.now)), EventPage(0, None)
@@ -113,7 +113,7 @@ def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
 
 
 def kept_from(span: int, now: int) -> int:
-    """Return the start, in seconds, of the oldest bucket of length `span` that is still kept."""
+    """Return the retention cutoff, in Unix seconds, for statistics with a resolution of `span` seconds."""
     return (now // SECOND_US - STATISTICS_KEPT_SECONDS[span]) // span * span
 
 
@@ -131,7 +131,7 @@ def _locked_jobs(tx: Transaction) -> list[UncountedJob]:
 def _by_bucket(tallies: Mapping[Source, Tally], now: int) -> dict[Key, Tally]:
     """Sum per-minute totals into the minute, hour and day buckets in which they are stored.
 
-    A bucket is skipped if it is so old that its resolution is no longer kept.
+    Each resolution has its own retention period. Buckets that are already past it are skipped.
     """
     buckets: defaultdict[tuple[int, int, int, int, str, str], Tally] = defaultdict(Tally)
     spans = [(span, kept_from(span, now)) for span in STATISTICS_KEPT_SECONDS]

@@ -32,8 +32,8 @@ class BucketTotals(Row, frozen=True):
 class RollupCursor(Row, frozen=True):
     """How far the stored statistics have got through the event log.
 
-    `seq` is the last event included, and `next_at` is the time of the next one. `has_jobs` and `has_changes`
-    are nonzero if LLM calls or adjustments are waiting to be included.
+    `seq` is the last event included, and `next_at` is the time of the next event. `has_jobs` is nonzero if
+    there are uncounted LLM calls, and `has_changes` if there are `UncountedChange` rows.
     """
 
     revision: int
@@ -54,8 +54,8 @@ class EventPage(Row, frozen=True):
 class CountedEvent(Row, frozen=True):
     """An event that affects the statistics.
 
-    `marked` is the saved time at which the task's current wait or run began. `created_at` is the task's
-    creation time, and is set only for `claimed` events.
+    `marked` is when the task's current wait or run began, if an earlier statistics update recorded that.
+    `created_at` is the task's creation time, and is set only for `claimed` events.
     """
 
     at: int
@@ -88,14 +88,14 @@ class UncountedJob(Row, frozen=True):
 
 
 class JobVersion(Row, frozen=True):
-    """An LLM call record's id, and how often it has changed since the statistics last included it."""
+    """The id of an LLM call record (`job`), and the number of updates to it that statistics lack."""
 
     job: int
     uncounted: int
 
 
 class UncountedChange(Row, frozen=True):
-    """A pending adjustment to the statistics, such as for a task that was imported or changed queue."""
+    """A pending correction to the statistics, such as after importing a task or moving it between queues."""
 
     at: int
     queue: int

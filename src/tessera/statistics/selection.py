@@ -37,9 +37,8 @@ class Durations(Flag):
 class Selection:
     """The statistics of some queues, filtered by a request's worker and model.
 
-    Recent activity that is not in the stored statistics yet is added on the fly. If there is too much of it,
-    it is left out and `complete` is False. `progress` then estimates the fraction of the history that the
-    stored statistics cover.
+    Recent activity that has not been aggregated yet is added on the fly. If there is too much, it is left out
+    and `complete` is False. `progress` shows how far aggregation has got, from 0 to 1.
     """
 
     def __init__(self, tx: Transaction, request: AskStatistics, queues: str | None) -> None:
@@ -126,7 +125,7 @@ class Selection:
 
 
 def _add_uncounted(tx: Transaction, counting: Counting) -> bool:
-    """Add the activity that is not in the stored statistics yet to `counting`. Return True on success.
+    """Add recent, not yet aggregated activity to `counting`. Return True on success.
 
     If there is too much of that activity, add nothing and return False.
 

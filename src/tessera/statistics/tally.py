@@ -1,4 +1,4 @@
-"""Statistics totals that can be added up, and the keys of the time buckets that hold them."""
+"""The counters for one time bucket of statistics (`Tally`), and the key they are stored under."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Source = tuple[int, int, str, str]  # the start of a minute in seconds, a queue,
 
 
 class Key(NamedTuple):
-    """The primary key of a `statistics` row: a time bucket, a queue, and any worker and model."""
+    """The primary key of a `statistics` row. `worker` and `model` are empty in a whole queue's row."""
 
     span: int
     detail: int
@@ -65,13 +65,13 @@ class Tally(Struct, gc=False):
         self.runs += other.runs
 
     def compact(self) -> None:
-        """List each bin of the histograms once, so that they are smaller and faster to read."""
+        """Shrink the duration histograms by merging their duplicate bins."""
         self.waits, self.runs = histograms.compact(self.waits), histograms.compact(self.runs)
 
     def without(self, part: Tally) -> Tally:
         """Return these totals minus `part`.
 
-        Only the fields that a report shows per time bucket are computed. The others are zero.
+        The result's `expired`, `jobs`, `unpriced`, `names` and `seen_at` are not computed, and are zero.
         """
         return Tally(
             done=max(0, self.done - part.done),
@@ -86,10 +86,10 @@ class Tally(Struct, gc=False):
 
 
 def details_of(worker: str, model: str) -> tuple[int, ...]:
-    """Return the `detail` flags of every statistics row that an update must be added to.
+    """Return the breakdowns that activity by `worker` and `model` counts towards, as bit masks.
 
-    The queue's overall row (0) always applies. Rows by worker and by model apply if those names are not
-    empty.
+    0 means the whole queue, and is always included. Masks with `BY_WORKER` or `BY_MODEL` are included if
+    `worker` or `model`, respectively, is not empty.
     """
     by_worker = (0, BY_WORKER) if worker else (0,)
     return (*by_worker, *(detail | BY_MODEL for detail in by_worker)) if model else by_worker

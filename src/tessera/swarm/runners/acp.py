@@ -155,7 +155,7 @@ class AcpHandler(TaskHandler):
             return None if await asyncio.to_thread(asker.was_just_answered) else asker.pending
         if turn is None and is_resumed and not (context.stopping or conversation.has_worked):
             raise Failed(
-                "the agent seems stuck: it produced no output between being resumed and the end of its lease."
+                "the agent seems stuck: its conversation was resumed, but the lease ran out with no output."
                 " Check that the agent program works and can reach its model"
             )
         if turn is None:

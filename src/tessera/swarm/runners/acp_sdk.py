@@ -46,10 +46,10 @@ def _configure_models() -> None:
 
 
 def _define_models() -> None:
-    """Import the SDK's pydantic models, with validators deferred for its union types too.
+    """Import `acp.schema`, making pydantic build the validators of its union types on first use.
 
-    The union types derive from `pydantic.RootModel`, not from the SDK's base class, so the configuration of
-    `RootModel` is changed during the import.
+    The union types derive from `pydantic.RootModel`, so that class's configuration is changed for the
+    duration of the import.
     """
     settings = pydantic.RootModel.model_config
     pydantic.RootModel.model_config = {**settings, "defer_build": _CAN_DEFER}

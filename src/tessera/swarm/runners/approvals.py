@@ -1,7 +1,7 @@
 """Look up which actions and extra spending people have approved for a task.
 
-Each approval is a person's answer to a question. A request is identified by the text of its question, so an
-answer allows exactly what the person read.
+When an agent needs permission to run a tool or exceed its budget, Tessera asks a person. Approvals are looked
+up by the exact text of that question, so an answer allows only what the person read.
 
 An agent must not be able to approve its own requests. Its tools can neither ask nor answer approval
 questions. The agent can write the task's checkpoint, so approvals are never read from there.
@@ -39,18 +39,18 @@ def decision_of(question: Question) -> str | None:
 class Approvals:
     """The answers that people have given to one task's permission and spending requests.
 
-    The constructor and `refresh` query the store. A requeued task inherits the permissions granted to the
-    tasks that it replaces, but not their refusals or their spending approvals.
+    The constructor and `refresh` query the store. A task created by a requeue inherits the original task's
+    granted permissions, but not its refusals or spending approvals.
 
     Attributes:
-        spending: `ALLOW` or `REFUSE` for each request to exceed the task's budget, by `Request.key`.
+        spending: Maps the `key` of each request to exceed the budget to `ALLOW` or `REFUSE`.
     """
 
     def __init__(self, store: Tessera, task_id: str, relatives: Sequence[str] = ()) -> None:
         """Load the task's approvals from the store.
 
-        `relatives` are the ids of the tasks that share this task's budget. Their spending approvals apply
-        too.
+        `relatives` are the ids of the tasks that share this task's budget. If a person allowed any of them to
+        exceed the budget, this task may too.
         """
         self._store = store
         self._task_id = task_id
@@ -102,7 +102,7 @@ def _predecessors(store: Tessera, task_id: str) -> Iterator[str]:
 
 
 def _allowed(store: Tessera, task_id: str, *, spending: bool) -> dict[str, str]:
-    """Return the requests of `task_id` that a person allowed, by the question's text.
+    """Return a task's approved requests, as a dict that maps each request's text to `ALLOW`.
 
     If `spending` is True, return only spending requests. Otherwise return only permission requests.
     """

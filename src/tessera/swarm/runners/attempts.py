@@ -41,10 +41,10 @@ class Attempts:
     shared_worktree: Callable[[], Worktree | None]  # the worktree that all tasks use, if there is one
 
     def is_finished(self, saved: Checkpoint, lease: Lease) -> bool:
-        """Return True if an earlier lease already committed the task's work, so it only needs submitting.
+        """Check whether the task's work is already committed, and if so get ready to submit it.
 
-        In that case, this also removes the task's old worktrees and fetches the commit if necessary. Return
-        False if the commit cannot be found.
+        This happens if a worker stopped between committing and submitting. The task's old worktrees are then
+        removed, and the commit is fetched if necessary. Return True if the commit is available.
         """
         if saved.finished is None or saved.failures != lease.failures:
             return False
@@ -73,8 +73,8 @@ class Attempts:
     ) -> tuple[Checkpoint, Worktree, list[str]]:
         """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt.
 
-        If the work was returned to its agent for changes, `author` is the checkpoint of the attempt that
-        produced that work. The new attempt then continues the same conversation, if possible.
+        `author` is given when the task is to address review comments. It is the reviewed attempt's
+        checkpoint, and lets the new attempt continue that conversation.
         """
         lease, repository = context.lease, self.repository
         named = Path(author.worktree.path).name if author else ""
@@ -170,8 +170,8 @@ class Attempts:
     def leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:
         """Commit a worktree's remaining changes with `message`, then remove the worktree.
 
-        A worktree that all tasks share is detached from the branch instead. The task's branch is deleted if
-        it has no new commits.
+        If all tasks share the worktree, the changes are still committed, but the worktree is kept with a
+        detached HEAD. The task's branch is deleted if it has no new commits.
         """
         try:
             if self.shared_worktree() is None:
@@ -185,7 +185,11 @@ class Attempts:
     def _interrupted_work(
         self, context: Context, previous: Checkpoint | None, last: TaskView, earlier: Mapping[str, str]
     ) -> Work | None:
-        """Return the last attempt's branch and commit if it was interrupted (not failed), or else None."""
+        """Return the last attempt's branch and commit, if the new attempt should continue from them.
+
+        That is the case after an interruption, such as a worker shutdown. Return None if the last attempt
+        failed.
+        """
         is_complete = previous is not None and previous.answer is not None
         if not (self.continues_work or is_complete) or not earlier:
             return None
@@ -209,7 +213,8 @@ class Attempts:
 def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:
     """Return the task that wrote the checkpoint `previous`.
 
-    This is usually the leased task. A requeued task inherits its checkpoint from the task that it replaces.
+    This is usually the current task. But a task created by a requeue inherits its checkpoint, so the result
+    can be the original task.
     """
     task = writer = context.store.task(context.lease.task_id)
     with suppress(NotFound):  # deleted after its retention period
@@ -222,9 +227,10 @@ def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> Task
 
 
 def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
-    """Return the commit that a git hook or the file size limit rejected, for the next attempt to fix.
+    """Return the previous attempt's work if a commit check rejected it, so that the agent can fix it.
 
-    Return None if nothing was rejected, or if an attempt to fix the commit has already failed.
+    The checks include git hooks and the file size limit. Return None if nothing was rejected, or if an
+    attempt at a fix has already failed.
     """
     if previous is None or previous.rejected is None:
         return None

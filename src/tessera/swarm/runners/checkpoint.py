@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class Finished(Struct, frozen=True):
-    """Work that is committed and only has to be submitted."""
+    """An agent's final message and commit, saved until they are submitted as the task's result."""
 
     answer: str
     commit: str
@@ -48,7 +48,7 @@ class Checkpoint(Struct):
     def take_answers(self, lease: Lease) -> list[str]:
         """Return the answers that arrived since the last prompt, as sentences for the agent's next prompt.
 
-        The answers are marked as delivered. This grants no permissions: `Approvals` does that.
+        The answers are marked as delivered, so the next call does not repeat them.
         """
         sentences = []
         for given in lease.inputs:

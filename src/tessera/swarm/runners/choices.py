@@ -25,9 +25,9 @@ class Choice(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The id under which checkpoints record this choice.
+        """An id for this combination of program, model, mode and account, for use in checkpoints.
 
-        It is a hash, because a command line can contain secrets.
+        It is a hash, because the configured command may contain secrets.
         """
         return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:12]
 
@@ -38,7 +38,7 @@ class Choice(Struct, frozen=True):
 
 
 def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
-    """Return the program and model that an `[[agents]]` block configures, then those of its fallbacks.
+    """List the program and model options of an `[[agents]]` block: first choice, then fallbacks.
 
     `argv`, if given, replaces the block's command. A fallback with the same agent program inherits the
     block's model, mode and account unless it sets its own. A fallback with another program uses that
@@ -63,9 +63,11 @@ def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
 def pick(choices: Sequence[Choice], retries: int, paused_accounts: Collection[str]) -> Choice | None:
     """Pick the agent program and model from `choices` for a task's next attempt.
 
-    `retries` counts how often the task has failed or was returned for changes. Each retry moves one entry
-    down the list, and the last entry repeats. Entries whose provider account is paused are skipped, wrapping
-    around to the start. Return None if every account is paused.
+    `retries` is the index of the preferred entry, so each retry moves to the next fallback. Past the end of
+    the list, the last entry is preferred.
+
+    If that entry's LLM provider account is paused, the later entries are tried, then the earlier ones. Return
+    None if every account is paused.
     """
     start = min(retries, len(choices) - 1)
     in_order = (*choices[start:], *choices[:start])

@@ -107,9 +107,10 @@ class ShellCommandHandler(TaskHandler):
         env: Mapping[str, str],
         **streams: Stream,
     ) -> ChildProcess:
-        """Start the agent's command in `worktree`, with read access to its lease file.
+        """Start the agent's command in `worktree`, and let it read `$TESSERA_LEASE_FILE`.
 
-        Each lease renewal replaces that file, so the sandbox must expose the file's whole directory.
+        That file describes the current lease and is replaced at each renewal. A sandbox that mounted only the
+        file would keep showing the old version, so its whole directory is made readable.
         """
         access += Access(read=(Path(env["TESSERA_LEASE_FILE"]).parent,))
         return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)

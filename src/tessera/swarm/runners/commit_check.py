@@ -64,11 +64,10 @@ if [ -f "$hook" ] && [ -x "$hook" ]; then exec "$hook" "$@"; fi
 def environment(
     worktree: Worktree, directory: Path, check: Sequence[str], env: Mapping[str, str]
 ) -> dict[str, str]:
-    """Write the path-lock git hooks to `directory`. Return the environment variables that enable them.
+    """Install git hooks that stop an agent from committing files that its task may not change.
 
-    The hooks apply only in `worktree`, so other repositories that the agent uses are unaffected. `check` is
-    the command that the pre-commit hook runs to ask the worker whether the staged files are allowed. `env` is
-    the environment to which the caller adds the result.
+    The hooks are written to `directory` and apply only in `worktree`. The pre-commit hook pipes the staged
+    file names to the command `check`. Return the variables to add to `env` to enable the hooks.
     """
     directory.mkdir(exist_ok=True)
     config = directory / "config"
@@ -86,11 +85,13 @@ def environment(
 def refusal(
     store: Tessera, queue: str, task_id: str, files: Iterable[str], *, at_end: bool = False
 ) -> str | None:
-    """Return a message that lists the `files` that path locks forbid a task to commit, or None.
+    """Check whether a task may commit `files`. Return an error message, or None if it may.
 
-    Only the locks of tasks in `queue` count. Pass `at_end` for the task's final commit. A task without path
-    locks of its own then always passes, because it may have changed a file before another task locked that
-    file.
+    A task that locks paths, such as `path:src`, may change only files under them. Any other task may change
+    only files that no running task in `queue` has locked.
+
+    Pass `at_end` for the task's final commit, to skip the second rule. Another task may have locked a file
+    after the agent edited it, and that should not fail finished work.
     """
     held = [
         (task, worker.worker) for worker in store.workers() for task in worker.tasks if task.queue == queue
@@ -117,7 +118,7 @@ def refusal(
 
 
 def alone_of(store: Tessera, task_id: str) -> list[str]:
-    """Return the exclusive locks (`alone`) of a leased task."""
+    """Return the names of the exclusive locks that a running task holds, such as `path:src`."""
     held = (task for worker in store.workers() for task in worker.tasks if task.task_id == task_id)
     return next((task.alone for task in held), [])
 

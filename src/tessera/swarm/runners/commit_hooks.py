@@ -1,9 +1,9 @@
 """Run the repository's `pre-commit` and `commit-msg` hooks on a task's complete change.
 
 The hooks run in the agent's prepared worktree, where their tools are installed, before the work is pushed
-anywhere. They are taken from the user's checkout, so a branch cannot weaken them. If the checkout has no
-hooks, Tessera runs any that the setup command installed in the worktree (as the husky hook manager does).
-Other hooks are not run, because they might push or deploy unchecked work.
+anywhere. The hook scripts come from the user's own checkout of the repository, so an agent cannot weaken
+them. If that checkout has no hooks, Tessera runs any that the setup command installed in the worktree (as the
+husky hook manager does). Other hooks are not run, because they might push or deploy unchecked work.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class CommitHooks:
         return git.text("write-tree") != before
 
     def _fails_without_change(self, failure: CommandResult) -> bool:
-        """Return True if `pre-commit` fails in exactly the same way on the task's base."""
+        """Rerun `pre-commit` without the task's changes. Return True if the result equals `failure`."""
         git = self._worktree.git
         tree = git.text("write-tree")
         git.run("read-tree", "--reset", "-u", self._place.base)

@@ -46,7 +46,7 @@ Progress = Callable[[str | None, float | None], None]
 
 
 class TurnFailed(Exception):
-    """The agent program exited or reported an error during a turn. The message is its explanation."""
+    """The agent program exited or reported an error while it was working on a prompt."""
 
 
 class Turn(Struct):
@@ -319,9 +319,9 @@ class Conversation:
         return RequestPermissionResponse(outcome=DeniedOutcome(outcome="cancelled"))
 
     async def _decision(self, request: Request) -> str | None:
-        """Wait for `decide` to return `ALLOW` or `REFUSE` for a permission request.
+        """Wait for the decision on an agent's permission request, and return `ALLOW` or `REFUSE`.
 
-        Return None if there is no answer yet, if `decide` fails, or if the turn is cancelled first.
+        Return None if nobody has answered yet, if the decision callback fails, or if the turn is cancelled.
         """
         deciding = self._deciding = asyncio.ensure_future(self._decide(request))
         try:

@@ -62,7 +62,7 @@ def needed_by(context: Context, repository: Repository, base: str) -> list[Work]
 
 
 def _is_settled(store: Tessera, repository: Repository, task_id: str, base: str) -> bool:
-    """Return True if a task's pull request is merged into `base`, or has failed and never will be."""
+    """Return True if a task's pull request is already merged into `base` or will never be merged."""
     dependency = resolution.resolve(store, task_id) if repository.uses_pull_requests else None
     if dependency is None or dependency.state is resolution.State.FAILED:
         return dependency is not None
@@ -81,11 +81,10 @@ def missing(repository: Repository, work: Work) -> str:
 def merge(
     repository: Repository, worktree: Worktree, base: str, works: Sequence[Work], rejected: Work | None
 ) -> Merged:
-    """Merge the commit of each of `works` into `worktree`, stopping at the first conflict.
+    """Merge the earlier branches in `works` into `worktree`, stopping at the first conflict.
 
-    `rejected` is a previous attempt that a git hook or a file check rejected. Its changes are applied last,
-    without its history. Otherwise the cause of the rejection, such as a secret, would remain in an old commit
-    and be merged.
+    `rejected` is a previous attempt that a git hook or a file check rejected. It is applied last, as a squash
+    merge, because its history may contain something that must not be merged, such as a secret.
     """
     git, merged = worktree.git, Merged()
     bases = {commit for work in (*works, rejected) if work for commit in work.bases}

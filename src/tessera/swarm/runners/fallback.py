@@ -21,8 +21,8 @@ class Chooser:
     def __init__(self, limits: AgentLimits, resumes: Sequence[Agents], say: Callable[[str], object]) -> None:
         """Create a chooser for the programs and models in `limits.choices`.
 
-        `resumes` are other `[[agents]]` blocks. Their agent programs are used only to resume conversations
-        that they started, never for new attempts.
+        `resumes` lists extra `[[agents]]` blocks besides the worker's own. Their agent programs only resume
+        existing conversations, and never start new attempts.
         """
         self._accounts = limits.accounts
         self._own = limits.choices
@@ -33,18 +33,21 @@ class Chooser:
     def choice_of(self, saved: Checkpoint) -> Choice | None:
         """Return the agent program and model with which to continue the attempt in `saved`.
 
-        If the settings have changed since the attempt began, use the first entry with the same program.
-        Return None if this worker does not have that program.
+        If the attempt's exact settings are no longer configured, return the first configured choice that runs
+        the same agent program. Return None if there is no such choice.
         """
         same_program = [choice for choice in self._known if choice.name == saved.program]
         exact = [choice for choice in same_program if choice.key == saved.choice]
         return next(iter(exact or same_program), None)
 
     def choose(self, context: Context, resumed: Checkpoint | None, title: str) -> Choice | None:
-        """Return the agent program and model for a claimed task, or None if all accounts are paused.
+        """Choose the agent program and model for a claimed task.
+
+        Choices whose LLM provider account is paused by a usage limit are skipped. Return None if none is
+        left.
 
         `resumed` is the checkpoint of the attempt to continue, if any. That attempt keeps its program and
-        model unless their account is paused. In that case a fallback is chosen and recorded in `resumed`.
+        model if possible. Otherwise the fallback is recorded in `resumed`.
         """
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
@@ -74,10 +77,9 @@ class Chooser:
         return chosen
 
     def seconds_until_available(self, account: str, pause_seconds: float) -> float:
-        """Return how many seconds a task must wait after its agent's provider `account` was paused.
+        """Return how many seconds a task must wait now that the LLM provider `account` is paused.
 
-        This is `pause_seconds`, or less if a fallback's account is available sooner (0 if it is available
-        now).
+        This is `pause_seconds`, or less if the worker can fall back to another account sooner.
         """
         paused = self._accounts.paused()
         if account not in paused:  # the pause was not recorded, so the next lease would not switch
@@ -86,9 +88,9 @@ class Chooser:
         return min([pause_seconds, *others])
 
     def _retries(self, context: Context) -> int:
-        """Count a task's failures, plus the times that the merge queue returned its work for changes.
+        """Count a task's failures, plus the times that the merge queue asked for changes to its work.
 
-        Each return creates a new task, so the failures of those earlier tasks are included.
+        Each request for changes is a separate task, so failures are summed over the whole chain of tasks.
         """
         lease, store = context.lease, context.store
         retries = lease.failures

@@ -22,9 +22,12 @@ from tessera.worker import Context
 def author_of(context: Context, repository: Repository) -> Checkpoint | None:
     """For a task that addresses review comments, return the checkpoint of the attempt under review.
 
-    The task continues that attempt's conversation. Return None if a new conversation must start: the merge
-    queue (not a reviewer) returned the work, this task has already failed, or the conversation is not on this
-    machine.
+    The task continues that attempt's conversation. Return None if a new conversation is needed, which is
+    when:
+
+    - the changes were requested by the merge queue and not by a reviewer,
+    - this task has already failed once, or
+    - the conversation is not on this machine.
     """
     store, lease = context.store, context.lease
     returned = split_brief(lease.brief)[1]

@@ -32,8 +32,8 @@ def commit_work(
     """Commit the agent's remaining changes, run the commit checks, and return the commit message.
 
     Raises:
-        Failed: The worktree does not hold finished work.
-        Rejected: A hook rejected the work, or it adds a private or very large file.
+        Failed: The work cannot be committed, for example because of conflict markers or an unfinished rebase.
+        Rejected: A hook rejected the work, or it adds a very large file or a local file such as `.env`.
         Blocked: A hook is broken.
     """
     place = saved.worktree
@@ -88,14 +88,15 @@ def _return_to_branch(
     own = git.resolve(ref) or place.base
     if not git.is_ancestor(own, "HEAD"):
         raise Failed(
-            f"the agent left its branch {place.branch}, and some commits of that branch are missing from"
-            " HEAD. The agent must stay on the task's branch"
+            f"the agent switched away from the branch {place.branch}, so its result lacks some of that"
+            " branch's commits. The agent must stay on the task's branch"
         )
     users = repository.checkout.git.resolve(HEADS + other) if other else None
     is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]
     if users is not None and not is_earlier_attempt and not git.is_ancestor(users, own):
         raise Failed(
-            f"the agent switched to {other}, whose commits would land too: stay on the task's branch"
+            f"the agent switched to the branch {other}, whose unrelated commits would be merged too."
+            " The agent must stay on the task's branch"
         )
     git.run("update-ref", ref, worktree.head())
     git.run("symbolic-ref", "HEAD", ref)
@@ -104,7 +105,10 @@ def _return_to_branch(
 
 
 def _reject_copied_files(worktree: Worktree, base: str) -> None:
-    """Raise `Rejected` if any new commit adds a file that was copied from the user's checkout."""
+    """Raise `Rejected` if the agent committed one of the user's local files, such as `.env`.
+
+    Tessera copies these files into each worktree, and they may contain secrets.
+    """
     if copied := worktree.copied_files():
         options = ("-z", "--format=", "--name-only", "--no-renames", "--diff-filter=A", "-c")
         if added := copied.intersection(worktree.git.fields("log", *options, f"{base}..HEAD", "--")):
@@ -115,7 +119,10 @@ def _reject_copied_files(worktree: Worktree, base: str) -> None:
 
 
 def _reject_large_files(worktree: Worktree, base: str, limit_mb: float) -> None:
-    """Raise `Rejected` if a new commit has a file over `limit_mb`, unless it was that large in `base`."""
+    """Raise `Rejected` if a commit since `base` has a file larger than `limit_mb`.
+
+    Files that were already over the limit in `base` are allowed.
+    """
     git, limit = worktree.git, limit_mb * MEGABYTE
     objects = git.run("rev-list", "--objects", f"{base}..HEAD", "--")
     lines = git.text("cat-file", "--batch-check=%(objecttype) %(objectsize) %(rest)", stdin=objects)

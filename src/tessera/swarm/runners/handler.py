@@ -126,10 +126,14 @@ class TaskHandler(ABC):
         used: Used,
         approvals: Approvals,
     ) -> str | Request | None:
-        """Run the agent. `used` is what has been spent of the task's budget so far.
+        """Run the agent on `prompt`. `used` is the task's spending so far.
 
-        Return the agent's final message, a request that a person must approve first, or None to release the
-        task. Raise `ProgramError` if the program fails.
+        Returns:
+            The agent's final message if it finished. A `Request` if it needs a person's approval to continue.
+            None if the task should go back to its queue.
+
+        Raises:
+            ProgramError: The agent program failed.
         """
 
     def _can_resume(self, saved: Checkpoint) -> bool:
@@ -191,7 +195,7 @@ class TaskHandler(ABC):
                 )
 
     def _may_continue(self, saved: Checkpoint) -> bool:
-        """Return True if this handler can continue the attempt in `saved` in its existing worktree."""
+        """Return True if this handler can continue the checkpointed attempt instead of starting over."""
         takes_over = saved.awaits_fallback and self._shared_worktree() is None
         return saved.answer is not None or takes_over or self._can_resume(saved)
 
@@ -203,7 +207,7 @@ class TaskHandler(ABC):
         over_budget = self._budget(saved).question(approvals.spending, used)
         if over_budget is not None and approvals.decision(over_budget) == REFUSE:
             raise Failed(
-                f"the task's budget is used up, and a person has refused to spend {over_budget.what}."
+                f"the task's budget is used up, and a person has refused to let it spend {over_budget.what}."
                 " To allow more, raise `task_usd` or `task_tokens` under [[agents]]"
             )
         try:
@@ -308,9 +312,8 @@ def progress_line(text: str) -> str:
 def _account_of(context: Context, is_shared: bool) -> tuple[Used, Approvals]:
     """Return how much of a task's budget is spent, and the approvals that people have given it.
 
-    If `is_shared` is True, the totals include the task's parent, subtasks and siblings. Budgets are shared
-    only when the sandbox is enabled, so configurations without a sandbox keep a separate budget for each
-    task.
+    If `is_shared` is True, the task shares one budget with its parent, subtasks and siblings, so their
+    spending is included.
     """
     store, task_id = context.store, context.lease.task_id
     relatives = budget_relatives(store, task_id) if is_shared else []

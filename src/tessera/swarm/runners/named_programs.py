@@ -1,4 +1,4 @@
-"""Find the program or script that a `command` or `program` setting names by its path."""
+"""Resolve the paths of executables and scripts in an agent's configured command line."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def _programs_in(argv: Sequence[str]) -> list[int]:
 
 
 def _is_managed(path: Path, workspaces: Workspaces) -> bool:
-    """Return True if a path is in Tessera's state, or in a directory that the sandbox can write."""
+    """Return True if `path` is under Tessera's state directory or a sandbox-writable directory."""
     settings, root = workspaces.sandbox_settings, workspaces.repository.root
     writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]
     return any(

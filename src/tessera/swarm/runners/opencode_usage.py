@@ -1,8 +1,10 @@
 """Make opencode report the usage of every model request while a turn runs.
 
 Over the Agent Client Protocol (ACP), opencode reports only a turn's last request, and only when the turn has
-ended. It also waits silently for as long as a usage limit lasts. A plugin sends the missing information over
-the same connection, so this works in any sandbox, and the worker reads none of opencode's files.
+ended. When opencode hits a usage limit, it waits without reporting anything.
+
+Tessera's opencode plugin reports each request and each limit over the ACP connection, which works in any
+sandbox.
 """
 
 from __future__ import annotations

@@ -51,14 +51,14 @@ class Request(Struct, frozen=True):
     """An action that an agent wants to take.
 
     Attributes:
-        kind: The ACP tool kind, or "spend".
+        kind: The kind of tool, such as "edit" or "execute", or "spend" to exceed the task's budget.
         what: The command, the URL, the files or the tool's name.
         paths: The files that the action touches.
         is_our_tool: True for a call of one of Tessera's own tools.
         directory: Where a command starts, if that is not the worktree.
         details: The remaining input, such as a tool's arguments or a file's new text.
-        is_complete: False if the agent program did not fully describe the action. A person's answer then
-            applies only this once.
+        is_complete: False if the agent program did not fully describe the action. An approval is then not
+            reused for later requests that look the same.
     """
 
     kind: str
@@ -71,7 +71,7 @@ class Request(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """A short identifier for the request, made of `kind` and `what`, such as `execute make test`."""
+        """A short identifier for the requested action, such as `execute make test`."""
         return f"{self.kind} {self.what}"
 
     @property
@@ -88,7 +88,10 @@ class Request(Struct, frozen=True):
 
     @property
     def answer_schema(self) -> dict[str, list[str]]:
-        """The JSON Schema of a person's answer: "allow", "refuse" and, for reusable requests, "always"."""
+        """The JSON Schema of a person's answer: "allow", "always" or "refuse".
+
+        "always" is not offered for spending requests or for incompletely described actions.
+        """
         is_reusable = self.is_complete and self.kind != "spend"
         return {"enum": [ALLOW, ALWAYS, REFUSE]} if is_reusable else ANSWER_SCHEMA
 

@@ -54,7 +54,8 @@ def program_access(
         name: The name of the program's executable.
         model: The `model` setting, which can select a provider.
         executables: Other programs that it needs, such as its adapter.
-        conversation: The name of the worktree whose conversations it continues. Default: `worktree`.
+        conversation: A worktree name. Conversations are saved per worktree, and this selects which ones the
+            program sees. Default: the name of `worktree`.
 
     Raises:
         OSError: The state directory cannot be written.
@@ -110,8 +111,10 @@ def _redirect(program: AgentProgram, root: Path, home: Path, environ: Mapping[st
     """Point a sandboxed agent program at its private directories in `root`.
 
     Each directory is linked into `home`, the sandbox's home directory. Return the environment variables to
-    set, such as `CODEX_HOME`. XDG variables affect other tools too, so they are set only if the link fails or
-    the user has already set them.
+    set, such as `CODEX_HOME`.
+
+    XDG variables also affect other tools, so they are normally left unset. They are returned only to override
+    the user's own value, or if linking fails.
     """
     env = {}
     for part in program.directories:

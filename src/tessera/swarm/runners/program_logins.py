@@ -1,9 +1,11 @@
 """Keep the OAuth tokens of a sandboxed agent program in sync with the user's own login file.
 
-A refresh token works only once. If one agent refreshed its private copy of the login, the user and all other
-agents would be logged out. Agents cannot simply share the user's file: agent programs replace it by renaming,
-and it also holds settings that could run code outside the sandbox. So each agent gets a copy, and only
-refreshed token values are written back to the user's file.
+Each agent gets a copy of the login file. Sharing the original would be unsafe, because it also holds settings
+that could run code outside the sandbox. Agent programs also save the file by renaming a new one over it,
+which would break a link or mount.
+
+A refresh token works only once, so an agent that refreshed only its own copy would log everyone else out.
+Refreshed tokens, and nothing else, are therefore written back to the user's file.
 """
 
 from __future__ import annotations
@@ -106,10 +108,10 @@ def shared(logins: Sequence[Login]) -> Iterator[None]:
 
 
 def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -> Settings:
-    """Return the user's login `current`, updated with the tokens from the sandbox's copy `refreshed`.
+    """Do a three-way merge of the OAuth tokens in a login file, and return the result.
 
-    `agreed` is the login as of the last sync. Tokens are updated only if the user's own have not changed
-    since then. Nested dicts are merged in the same way.
+    `current` is the user's file, `refreshed` is the sandbox's copy, and `agreed` is their content at the last
+    sync. If both sides have new tokens, `current` wins. Nested dicts are merged in the same way.
     """
     result = {
         key: _with_new_tokens(value, table(agreed, key), table(refreshed, key))
@@ -126,7 +128,7 @@ def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -
 def _is_token(value: object) -> bool:
     """Return True if `value` looks like an OAuth token or an expiry time.
 
-    Empty values do not count, because agent programs clear these fields when a refresh fails.
+    An empty value returns False, so that a token cleared by a failed refresh never overwrites the user's.
     """
     return isinstance(value, str | int | float) and bool(value and _TOKEN.fullmatch(str(value)))
 

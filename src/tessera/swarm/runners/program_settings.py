@@ -45,10 +45,6 @@ def asking_opencode(
     """Return environment variables that make opencode ask for permission before it uses a tool.
 
     By default opencode never asks. The user's own permission rules still take precedence.
-
-    In opencode the last matching rule wins, so appended rules would override the user's `deny` rules. To
-    avoid that, each new rule is also listed under `tools`, which makes opencode put it first. Its key is
-    `NAME *`, which matches the same tool as `NAME` without replacing the user's entry.
     """
     rules = {f"{tool} *": "ask" for tool in _OPENCODE_ASKS_FOR if (tool, mode) != ("edit", "plan")}
     rules[f"{tool_server}_* *"] = "allow"
@@ -57,6 +53,8 @@ def asking_opencode(
         key = "edit *" if tool in _OPENCODE_EDITS else f"{tool} *"
         previous = rules.pop(key, "ask")
         rules[key] = previous if is_enabled else "deny"
+    # In opencode the last matching rule wins, so ours must come before the user's. Listing a rule under
+    # `tools` moves it to the front. The key `NAME *` matches the tool without replacing the user's `NAME`.
     added = {"tools": dict.fromkeys(rules, True), "permission": rules}
     return {INLINE_SETTINGS: json.dumps(merged(added, parse(environ.get(INLINE_SETTINGS, ""))))}
 

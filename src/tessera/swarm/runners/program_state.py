@@ -40,8 +40,10 @@ def directory(repository: Repository, worktree_name: str, program: str) -> Path:
 def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path) -> list[Path]:
     """Copy and link the user's settings for an agent program into its private directory `root`.
 
-    Return the linked files, which the sandbox must be able to read. If writing fails, for example because an
-    agent replaced a directory with a file, `root` is recreated and the conversations in it are lost.
+    Return the linked files, which the sandbox must be able to read.
+
+    If writing fails, for example because an agent replaced a directory with a file, `root` is deleted and
+    recreated. The program also saves its conversations in `root`, so those are then lost.
     """
     try:
         return _seed(root, program, environ, worktree)

@@ -41,7 +41,7 @@ class Program(Struct, frozen=True):
 
 
 def program(given: str, say: Callable[[str], object]) -> Program:
-    """Return the `Program` for a name such as "claude", or for another agent's command line.
+    """Locate the agent program `given`: a known name such as "claude", or a custom command line.
 
     If the agent program needs an Agent Client Protocol adapter, install that adapter if it is missing. Raise
     `InvalidRequest` if the program itself is not installed.
@@ -62,8 +62,8 @@ def program(given: str, say: Callable[[str], object]) -> Program:
 def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], object]) -> Program:
     """Return the agent program that `choice` names, configured with its mode and model.
 
-    If Tessera's sandbox is on, the agent program's built-in sandbox is turned off. Otherwise the program is
-    configured to ask for permission before it acts.
+    Inside Tessera's sandbox, the program's built-in sandbox is turned off. Without Tessera's sandbox, the
+    program is made to ask for permission before it acts.
     """
     found, known = program(choice.runs, say), PROGRAMS.get(choice.runs)
     if workspaces.sandbox is not None and known is not None:

@@ -90,7 +90,7 @@ def finish(
 
 
 def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
-    """Return the task output for the commit recorded in `saved.finished`.
+    """Build the output of a finished task: the agent's answer, branch, commit and diff.
 
     If `lands` is True, also enqueue a task that merges the branch.
     """

@@ -1,4 +1,4 @@
-"""Squash a task's commits before they leave the machine, if their history must not be published.
+"""Squash a task's commits before they are pushed, so that unchecked content is not published.
 
 The repository's `pre-commit` hook checks only a task's complete change, not each commit. An intermediate
 commit could therefore contain a secret that a later commit deleted.
@@ -19,11 +19,14 @@ from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS
 def drop_unchecked_history(
     repository: Repository, worktree: Worktree, saved: Checkpoint, has_hook: bool
 ) -> bool:
-    """Squash the task's commits that must not be published separately. Return True if any were.
+    """Squash the task's unchecked commits into one. Return True if the history was rewritten.
 
-    With the `squash` merge strategy, all of the task's own commits are squashed. With other strategies, this
-    happens only if the repository has a `pre-commit` hook (`has_hook`). Tessera's commits of unfinished work
-    skip that hook, so those commits and all later ones are squashed.
+    Which commits are squashed depends on the settings:
+
+    - With the `squash` merge strategy: all of the task's own commits.
+    - Otherwise, if there is a `pre-commit` hook (`has_hook`): everything from Tessera's first
+      work-in-progress commit onwards, because such commits bypass the hook.
+    - Otherwise: none.
 
     The new commit has a placeholder message.
     """

@@ -1,7 +1,6 @@
 """Record a task's cost while its agent works, and enforce the task's budget.
 
-The most expensive attempts often crash or expire without a result, so the cost is recorded incrementally. The
-agent reports the cost of a whole session, so the cost recorded under earlier leases is subtracted.
+The cost is saved incrementally, so that it is not lost if an attempt crashes or times out.
 """
 
 from __future__ import annotations
@@ -37,7 +36,10 @@ class Used(Struct, frozen=True):
 
 
 class TaskBudget(Struct, frozen=True):
-    """A task's spending limits. Each time a person approves more, a limit grows by its original amount."""
+    """A task's spending limits, in dollars and tokens.
+
+    A person can approve exceeding a limit, which adds the original amount: $10 becomes $20, then $30.
+    """
 
     usd: float | None = None
     tokens: int | None = None
@@ -58,7 +60,7 @@ class TaskBudget(Struct, frozen=True):
 
 
 class ModelJob:
-    """Records the tokens and cost of one lease in the store, as a single LLM call record.
+    """Records an agent's tokens and cost during one run of a task, as a single LLM call record.
 
     Errors from the store are ignored, so that they do not interrupt the agent.
     """
@@ -100,7 +102,8 @@ def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
 def format_amount(number: float, unit: str) -> str:
     """Format an amount of tokens or dollars. Dollars keep any fractions of a cent.
 
-    Do not change the format: stored approvals are matched by text that contains it.
+    Keep the format stable. Amounts appear in questions such as "May the agent spend more than 5.00 USD on
+    this task?", and past approvals are looked up by that exact text.
     """
     if unit == TOKENS:
         return f"{number:.0f}"

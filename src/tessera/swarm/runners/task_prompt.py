@@ -85,7 +85,10 @@ def resumed(news: Sequence[str]) -> str:
 
 
 def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
-    """Return the prompt that gives review comments to the agent that wrote the code."""
+    """Return a prompt that asks the agent to address review comments on its earlier work.
+
+    `place` is the new attempt's branch and worktree. `situation` has paragraphs about the worktree's state.
+    """
     returned = split_brief(lease.brief)[1]
     assert returned is not None
     worktree = (
@@ -104,7 +107,7 @@ def unfinished_work(place: TaskBranch) -> str:
 
 
 def text_of(brief: dict[str, Any]) -> str:
-    """Format `brief`, the task's input, as text. Omit the fields that record where it came from."""
+    """Format `brief`, the task's input, as text, omitting metadata about its source plan or issue."""
     return _as_text({name: value for name, value in brief.items() if name not in (SOURCE, ORIGIN)})
 
 

@@ -32,12 +32,14 @@ MESSAGE_BYTES_MAX: Final = 8 * 2**20
 
 
 class ToolSocket:
-    """An agent's tool server, which runs in a thread of the worker. Call `close` when done.
+    """Serves Tessera's MCP tools to one agent, on a Unix socket in a background thread.
+
+    Call `close` when done.
 
     Attributes:
-        path: The socket.
+        path: The socket's path.
         access: What a sandbox needs in order to use the tools.
-        command: The command of the MCP server. It needs no environment variables.
+        command: What the agent program runs as its MCP server: a script that forwards stdio to the socket.
     """
 
     def __init__(self, scratch: Path) -> None:

@@ -3,7 +3,7 @@
 `relay.py SOCKET` is an MCP server on stdin and stdout that forwards everything to the worker.
 
 `relay.py SOCKET paths` is run by the git `pre-commit` hook. It reads NUL-terminated file names from stdin,
-and fails if path locks forbid the task to change any of those files.
+and fails if the task may not change one of them, for example because another task has locked it.
 
 It runs under `python -I -S`, so it may import only the standard library.
 """

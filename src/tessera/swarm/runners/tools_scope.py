@@ -1,7 +1,7 @@
-"""The operations that an agent may run through its worker, each limited to the agent's own task.
+"""Run store operations on behalf of an agent, restricted to the agent's own task.
 
-The worker's connection to the store may have every permission. This module therefore allows only a fixed list
-of operations and fields.
+The operations use the worker's connection, which often has full access to the store. This module therefore
+allows only a fixed list of operations and fields.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
         if name in allowed:
             fields[name] = value
         elif name in ("task_id", "queue") and value not in (None, fields.get(name)):
-            raise Forbidden(f"{name}: an agent acts only on its own task", next=f"Omit {name}.")
+            raise Forbidden(f"{name}: an agent cannot act on another task or queue", next=f"Omit {name}.")
         elif name not in (*_IGNORED, *filled) and value:  # clients also send defaults
             raise Forbidden(
                 "the request sets an option that is not available to an agent: omit optional arguments",
@@ -103,8 +103,8 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
 def _check_child(lease: models.Lease, child: Any, place: str) -> None:
     """Raise `Forbidden` if an agent's subtask sets anything but its input, title and dependencies.
 
-    A subtask inherits its parent's queue, kind, priority and locks. An agent may not choose the id either:
-    merge tasks and budget questions have predictable ids, which it could otherwise take for itself.
+    A subtask inherits its parent's queue, kind, priority and locks. Its id is generated, so that an agent
+    cannot take an id that Tessera will need for one of its own tasks, such as a merge task.
     """
     if not isinstance(child, dict):
         return  # the operation rejects it
@@ -121,7 +121,10 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
 
 
 def _visible_part(lease: models.Lease, response: Any) -> Any:
-    """Return `response` without the notes, progress, questions and errors of other tasks."""
+    """Remove other tasks' details from a store operation's `response` before an agent sees it.
+
+    Their notes, progress, questions and errors are cleared. Raise `NotFound` for another task's question.
+    """
     if isinstance(response, models.Question) and response.task_id != lease.task_id:
         raise NotFound("the question does not exist")
     if isinstance(response, models.Overview):

@@ -54,9 +54,9 @@ class TurnUsage:
 
     Attributes:
         run: The model, and the usage of the turn so far.
-        updated: Set whenever `run` may have changed.
+        updated: An `asyncio.Event` that is set when `run` may have changed.
         limit: The usage limit that the program has reported reaching, if any.
-        has_stopped_at_limit: True if `limit` has cut the turn short, whatever its stop reason.
+        has_stopped_at_limit: True if the turn was cut short by that limit.
     """
 
     def __init__(self, program: Program, over_budget: Callable[[AgentRun], Request | None]) -> None:
@@ -80,7 +80,7 @@ class TurnUsage:
         self.run.session, self._session_usd = session_id, session_usd
 
     async def observe(self, update: Any) -> Request | None:
-        """Add the usage reported in a session `update`.
+        """Add the tokens and cost from one Agent Client Protocol `session/update` notification.
 
         If the task's budget is now spent, return a request for a person to approve more spending.
         """

@@ -68,10 +68,10 @@ def quotes_limit(output: str) -> bool:
 
 
 def paused_until(error: str, signal: LimitSignal | None, now_us: int) -> int | None:
-    """Return when the usage limit behind `error` resets, in microseconds since the epoch.
+    """Return the reset time of the usage limit that caused `error`, in microseconds since the epoch.
 
-    The time comes from `signal` if possible, otherwise from any line of `error`. Return None if neither
-    indicates a usage limit.
+    `signal` is the agent program's structured report of the limit, if it sent one. Its time takes precedence
+    over a time parsed from `error`. Return None if neither indicates a usage limit.
     """
     if signal and signal.resets_at and 0 < signal.resets_at - now_us / SECOND_US <= LONGEST.total_seconds():
         return round(signal.resets_at * SECOND_US)
@@ -80,8 +80,9 @@ def paused_until(error: str, signal: LimitSignal | None, now_us: int) -> int | N
 
 
 def limited_until(message: str, now_us: int, local_zone: tzinfo | None = None) -> int | None:
-    """Return when the limit in an error message resets, or None if the message is not about a limit.
+    """Parse a usage limit error, and return the limit's reset time in microseconds since the epoch.
 
+    Return None if `message` is not such an error. If it has no usable time, assume ten minutes from now.
     Times without a zone are in `local_zone`, which defaults to the system's time zone.
     """
     if len(message) > MESSAGE_CHARS_MAX or not _LIMITED.search(message):

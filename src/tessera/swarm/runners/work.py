@@ -1,4 +1,4 @@
-"""A task's finished work, as it is stored in the task's output and passed on to other tasks."""
+"""The branch and commit that an agent produced, as stored in a task's output and read by others."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Work(Struct, frozen=True, omit_defaults=True):
 
     @property
     def bases(self) -> list[str]:
-        """The target branch commits from which this branch, and any branches merged into it, started."""
+        """The starting commits of this work: its own `base`, plus the bases of any work merged into it."""
         return [commit for commit in (self.base, *self.other_bases) if commit]
 
 
@@ -66,7 +66,10 @@ class Returned(Work, frozen=True, omit_defaults=True):
 
 
 def output_of(store: Tessera, task: Outcome) -> Any:
-    """Return the output of a dependency or subtask. Read it from the store if it did not fit in the lease."""
+    """Return the output of a dependency or subtask.
+
+    A claim response includes small outputs inline. A larger output is read from the store.
+    """
     if task.output is not None or task.output_sha256 is None:
         return task.output
     try:

@@ -93,8 +93,9 @@ class Bubblewrap(Backend):
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the path at which a sandboxed process sees its temporary directory, usually `/var/tmp`.
 
-        If the policy exposes anything at or under `/var/tmp`, return `policy.temporary` instead. The
-        temporary directory is writable, so a command could replace mount points in it with symbolic links.
+        If the policy also exposes paths in `/var/tmp`, return the real path `policy.temporary`. Mounting the
+        temporary directory at `/var/tmp` would put their mount points in a writable directory, where a
+        command could replace them with symbolic links.
         """
         is_taken = any(path.is_relative_to(TEMPORARY) for path in (*policy.paths, *policy.links))
         return policy.temporary if is_taken or policy.mode_of(TEMPORARY) is not Mode.HIDDEN else TEMPORARY

@@ -1,8 +1,8 @@
 """Decide whether a repository's commands run in a sandbox, and tell the user.
 
 A sandboxed agent may have written malicious code into its branch, which must not run unconfined later. So
-once a repository has used the sandbox, the sandbox stays on until the user explicitly turns it off. This
-applies even to a command that is run without a `[sandbox]` section.
+once a repository has used the sandbox, the sandbox stays on until the user explicitly turns it off. Removing
+the `[sandbox]` section from `swarm.toml` does not turn it off.
 """
 
 from __future__ import annotations

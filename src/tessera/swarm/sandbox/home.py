@@ -22,7 +22,8 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
 
     `visible` lists the paths that the sandbox may read. Each of them that is inside `real` gets a link.
 
-    An existing directory is never touched, because a confined process may have put links into it.
+    If `private` already exists, do nothing. A sandboxed process may have planted symbolic links in it, which
+    would redirect writes to files outside the sandbox.
     """
     if private.exists():
         return

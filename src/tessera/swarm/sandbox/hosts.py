@@ -73,11 +73,13 @@ class AllowList:
         return any(Endpoint(pattern, target.port) in self.endpoints for pattern in patterns)
 
     def allows_internal(self, target: Endpoint, address: Address) -> bool:
-        """Return True if `target` may be reached at `address`, which is a private or local IP address.
+        """Return True if the sandbox may connect to `target`, which resolves to the internal `address`.
 
-        This is allowed if the list has that IP address. It is also allowed if the list has the exact host
-        name and port of `target`, unless the address is link-local, because cloud providers serve credentials
-        there.
+        A private or local address needs an explicit entry in the allow list: either the IP address itself, or
+        the exact `host:port` of `target`.
+
+        For a link-local address, only an entry for the IP address counts. Cloud providers serve credentials
+        on such addresses.
         """
         if self.allows(Endpoint(str(address), target.port)):
             return True

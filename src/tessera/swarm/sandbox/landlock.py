@@ -51,8 +51,8 @@ class Landlock(Backend):
     def problem(self) -> str | None:
         """Return why Landlock cannot enforce the settings on this machine, or None if it can.
 
-        Landlock cannot restrict the network by host. A kernel that cannot isolate Unix sockets is accepted
-        only if the user has explicitly set `backend = "landlock"`.
+        Landlock cannot restrict the network by host. On kernels where it cannot block Unix sockets either,
+        Tessera never picks it automatically: the user must set `backend = "landlock"`.
         """
         if self._abi < kernel.ABI_TRUNCATE:
             return "it needs Linux 6.2 or later, with Landlock enabled"
@@ -99,7 +99,7 @@ class Landlock(Backend):
         return self._short_paths.temporary_directory(policy)
 
     def release(self, directory: Path) -> None:
-        """Remove the alias that `temporary_directory` created for the worktree at `directory`."""
+        """Remove the short path to the temporary directory of the worktree at `directory`."""
         self._short_paths.release(directory)
 
 

@@ -1,6 +1,6 @@
-"""Limits that keep a worker's agents from claiming tasks: paused accounts, budgets and repeated failures.
+"""Stop agents from claiming tasks after a provider's usage limit, a spent budget or repeated failures.
 
-Accounts and budgets are tracked in the store, so they apply to every worker that shares it.
+Usage limits and budgets are tracked in the store, so they apply to every worker that shares it.
 """
 
 from __future__ import annotations

@@ -24,10 +24,16 @@ _WITHDRAWN: Final = "Tessera (no longer needed)"  # the author of an answer that
 
 
 class Approvals:
-    """Asks a person for approval to continue. Workers that need the same approval share a question."""
+    """Asks a person whether agents may keep working after a spent budget or repeated failures.
+
+    Workers that need the same approval share one question.
+    """
 
     def __init__(self, store: Tessera, worker: str, say: Callable[[str], object], runtime: Runtime) -> None:
-        """Create the `agent-limits` queue if it is missing and the API key is allowed to."""
+        """Create the `agent-limits` queue, which holds the questions, unless it already exists.
+
+        A permission error is ignored.
+        """
         self.worker = worker
         self._store = store
         self._say = say
@@ -42,7 +48,8 @@ class Approvals:
         This does not wait for the answer.
 
         Args:
-            task_id: The id of the task that holds the question. Calls with the same id share one question.
+            task_id: An id for the placeholder task that is created to ask the question. Calls with the same
+                id share one question.
             text: The question.
             queue: If given, ask only if this queue has ready tasks.
             day: If given (`YYYY-MM-DD`), withdraw the question when this UTC day ends.
@@ -64,7 +71,7 @@ class Approvals:
     def close(self, is_obsolete: Callable[[Question], bool]) -> None:
         """Withdraw the open questions for which `is_obsolete` returns True.
 
-        `is_allowed` asks a withdrawn question again if it is still needed.
+        Withdrawing approves nothing. If the approval is needed later, the question is asked again.
         """
         with suppress(Forbidden, NotFound):
             for question in filter(is_obsolete, self._store.questions(queue=QUEUE, open=True).questions):
@@ -82,9 +89,11 @@ class Approvals:
         self._store.enqueue(queue=QUEUE, kind=_KIND, brief=brief, task_id=task_id, title=title, **expiry)
 
     def _process_queue(self) -> None:
-        """Process the ready tasks of the `agent-limits` queue, each of which holds one question.
+        """Post the new approval questions, and clean up the answered ones.
 
-        A new task is parked, which asks its question. A task whose question has been answered is completed.
+        Only a task can ask a question, so each question has a placeholder task in the `agent-limits` queue.
+        This claims each ready placeholder, and either asks its question or, if that has been answered,
+        completes it.
         """
         while lease := self._store.claim(QUEUE, self.worker, [_KIND]):
             if lease.inputs:
@@ -102,6 +111,6 @@ class Approvals:
 
 
 def _next_id(task_id: str) -> str:
-    """Return the task id to use when a question is asked again: `ID:2` after `ID`, then `ID:3`."""
+    """Increment the numeric suffix of a task id: `ID` becomes `ID:2`, and `ID:2` becomes `ID:3`."""
     stem, _, number = task_id.rpartition(":")
     return f"{stem}:{int(number) + 1}" if number.isdigit() else f"{task_id}:2"

@@ -1,4 +1,4 @@
-"""Decide whether a worker may claim tasks, given paused accounts, budgets and repeated failures."""
+"""Decide whether a worker may claim tasks, given LLM usage limits, budgets and repeated failures."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ POLL_SECONDS: Final = 1.0  # how long a decision is reused, unless the worker po
 
 
 class AgentLimits:
-    """Decides which queues a worker may claim from, given paused accounts, budgets and failures.
+    """Decides which queues a worker may claim from, given LLM usage limits, budgets and failures.
 
     Attributes:
         queues: All of the worker's queues.
@@ -66,7 +66,10 @@ class AgentLimits:
         self._valid_until_us = 0
 
     def pause_account(self, seconds: float, reason: str, account: str) -> bool:
-        """Pause an account for all workers. Return True if it was not paused before."""
+        """Stop all workers from using an LLM provider account for `seconds`.
+
+        Return True if the account was not already paused.
+        """
         is_new = self.accounts.pause(account, seconds, reason)
         self.invalidate()
         return is_new
@@ -91,10 +94,10 @@ class AgentLimits:
         return [budget.queue for budget in available]
 
     def _close_obsolete_questions(self, budget: QueueBudget) -> None:
-        """Withdraw this worker's outdated questions the first time that it can claim from a queue.
+        """Withdraw outdated "May the agents continue?" questions, so that nobody has to answer them.
 
-        These are questions about the queue's budget, which is no longer exhausted, and questions about
-        repeated failures that the worker asked before it was restarted.
+        Called the first time that this worker finds `budget` available. Questions about that budget are then
+        outdated. So are questions about this worker's repeated failures, which date from before its restart.
         """
         worker = self._approvals.worker
         self._approvals.close(

@@ -28,10 +28,10 @@ class QueueBudget:
         self._runtime = runtime
 
     def is_exhausted(self, *, has_work: bool = False) -> bool:
-        """Return True if the budget is spent and no person has approved spending more.
+        """Check the budget, and ask a person to approve more if it is spent.
 
-        If the budget is spent, this also asks for that approval, but only when work is waiting: either the
-        queue has ready tasks or `has_work` is True.
+        Return True if the budget is spent and more has not been approved. This does not wait for an answer.
+        The question is posted only if the queue has ready tasks or `has_work` is True.
         """
         budget, today = self._budget, rfc3339(self._runtime.now_us())[:10]
         for day, usd, tokens in (

@@ -2,7 +2,8 @@
 
 Users can attach to a live session to watch it or type in it.
 
-Tools and hooks are passed on the command line, so that the user's settings are not modified.
+Tessera configures its MCP tools and hooks through the agent program's command-line arguments, so the user's
+settings files are not modified.
 
 Why: docs/decisions/swarm.md#a-live-session-is-woken-with-its-task
 """

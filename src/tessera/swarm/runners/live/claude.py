@@ -31,7 +31,7 @@ class Claude:
     def read(self, session: Session, screen: Screen, activity: Activity) -> None:
         """Update `activity` from the new lines of Claude Code's transcript.
 
-        Only token counts are read from the transcripts of subagents.
+        Subagents' tokens are counted too, but their messages are ignored.
         """
         current = next(
             (found for found in claude.find([Path(session.home)]) if found.pid == session.pid), None

@@ -32,10 +32,11 @@ EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process
 
 @contextmanager
 def live_handler(settings: Settings, store: Tessera) -> Iterator[LiveHandler]:
-    """Context manager that yields a handler with a new live session (an interactive agent in tmux).
+    """Context manager that sets up an interactive agent in tmux and yields a task handler for it.
 
-    The worker must call the handler's `may_claim` before each claim. Raise `InvalidRequest` if the agent
-    program cannot run in a live session, or if the session's name is taken.
+    Await `LiveHandler.may_claim` before each claim: it starts the agent and checks that it is idle. Raise
+    `InvalidRequest` if the agent program cannot run interactively, or if a worker with the same name already
+    has a session.
     """
     with closing(LiveSession(settings)) as session:
         yield LiveHandler(settings, session, store)

@@ -36,7 +36,7 @@ Command = tuple[list[str], dict[str, str]]  # a command line and its additional 
 
 @dataclass(frozen=True)
 class LaunchOptions:
-    """The options for starting an agent program in tmux. They never change the user's settings files."""
+    """The settings from which the command line of an interactive agent program is built."""
 
     checkout: Checkout
     scratch: Path
@@ -52,7 +52,10 @@ class LaunchOptions:
 
 
 def _claude(options: LaunchOptions) -> Command:
-    """Return the command that starts Claude Code with Tessera's tools and a hook for `allow` rules."""
+    """Return the command that starts Claude Code with Tessera's tools and permission hook.
+
+    The hook approves the actions that the user has listed in `options.allow`.
+    """
     if options.is_sandboxed:  # the user's `ask` rules apply in every mode, so the hook is still needed
         python, mode = own_modules.command(claude_hook.__name__), options.mode or "bypassPermissions"
     else:
@@ -87,8 +90,8 @@ def _claude(options: LaunchOptions) -> Command:
 def _codex(options: LaunchOptions) -> Command:
     """Return the command that starts Codex with Tessera's tools and a first message.
 
-    The first message is needed because Tessera cannot send prompts to an empty Codex conversation. Codex's
-    daemon is disabled because it would outlive the session.
+    Tessera can send prompts only to a Codex conversation that has already begun, so the command line includes
+    a greeting. Codex's daemon is disabled because it would outlive the session.
     """
     server = {
         "command": options.tools[0],
@@ -115,16 +118,19 @@ def _codex(options: LaunchOptions) -> Command:
 
 
 def _codex_in_sandbox(worktree: Path, mode: str | None) -> list[str]:
-    """Return the Codex options that trust `worktree` and turn off Codex's own sandbox and prompts.
+    """Return the options for running Codex inside Tessera's sandbox: trust `worktree`, never prompt.
 
-    If `mode` is given, it selects Codex's sandbox mode instead.
+    Codex's own sandbox is set to `mode`, or turned off if `mode` is None.
     """
     trust = f'projects={{{json.dumps(str(worktree), ensure_ascii=False)} = {{trust_level = "trusted"}}}}'
     return ["--sandbox", mode or "danger-full-access", "--ask-for-approval", "never", "--config", trust]
 
 
 def fork_options(program: str, worktree: Path) -> list[str]:
-    """Return the extra options that a sandboxed agent program needs to open a copy of a conversation."""
+    """Return the extra options for an agent program that `tessera open` starts in Tessera's sandbox.
+
+    Only Codex needs any, to turn off its own sandbox and prompts.
+    """
     return _codex_in_sandbox(worktree, None) if program == CODEX.name else []
 
 

@@ -1,4 +1,7 @@
-"""The registry of a repository's live sessions, with one file each, for `tessera top` and `tessera open`."""
+"""Track a repository's live sessions (interactive agents in tmux), with one JSON file each.
+
+`tessera top` and `tessera open` read these files.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ WORKTREE: Final = "live."  # the prefix of a session's worktree name
 
 
 class Entry(Struct, frozen=True):
-    """A live session's entry in the registry."""
+    """The details of one interactive agent in tmux, as listed by `tessera top` and `tessera open`."""
 
     name: str
     worker: str
@@ -27,7 +30,7 @@ class Entry(Struct, frozen=True):
 
 
 def entries(root: Path) -> list[Entry]:
-    """Return the running sessions of the checkout at `root`, sorted by name."""
+    """Return the interactive agent sessions running for the checkout at `root`, sorted by name."""
     found = []
     for file in sorted((root / CONTROL_DIRECTORY / "live").glob("*.json")):
         with suppress(OSError, msgspec.DecodeError):
@@ -36,7 +39,7 @@ def entries(root: Path) -> list[Entry]:
 
 
 def write(root: Path, entry: Entry) -> None:
-    """Add or replace a live session's file in the registry of the checkout at `root`."""
+    """Save an interactive agent session's `entry` as a JSON file in the checkout at `root`."""
     path = root / CONTROL_DIRECTORY / "live" / f"{entry.name}.json"
     path.parent.mkdir(exist_ok=True)
     with atomic_write(path, sync=False) as file:

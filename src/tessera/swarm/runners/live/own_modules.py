@@ -1,4 +1,7 @@
-"""Run one of Tessera's modules inside a sandbox, where the home directory and `PYTHONPATH` are different."""
+"""Run one of Tessera's Python modules inside a sandbox.
+
+The sandbox does not have the user's home directory or `PYTHONPATH`, so the import path is passed explicitly.
+"""
 
 from __future__ import annotations
 

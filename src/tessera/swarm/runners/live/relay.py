@@ -3,9 +3,9 @@
 The relay is the first process in the sandbox. It starts the agent program, reports the agent's activity to
 the worker, and passes the worker's prompts to the agent.
 
-This needs the agent program's files, sockets, ports and process ids, which are valid only inside the sandbox
-and which the agent can forge. That is why the worker does not use them itself. The worker sends requests as
-lines of JSON and treats the responses as untrusted (see `relay_client.py`).
+The worker does not contact the agent directly, because the agent's files, sockets, ports and process ids are
+valid only inside the sandbox, and the agent can forge them. Instead the worker sends requests to the relay as
+lines of JSON, and treats the responses as untrusted (see `relay_client.py`).
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ _Name = Annotated[str, Meta(max_length=200)]
 class Poll(Struct, frozen=True, tag=True):
     """The worker's request for the agent's current activity. The response is a `Report`.
 
-    The sandbox cannot read the terminal, so the request carries the terminal's state and implements `Screen`.
+    The request is handled inside the sandbox, where tmux is out of reach. So the worker includes the
+    terminal's title and whether the agent's UI is visible.
     """
 
     search: bool
@@ -59,10 +60,9 @@ class Deliver(Struct, frozen=True, tag=True):
 
 
 class Report(Struct, frozen=True):
-    """The agent's activity, as the relay reports it to the worker.
+    """A sandboxed agent's status, messages and usage, sent from the sandbox to the worker.
 
-    The agent could forge a report, so names and numbers have size limits that protect the worker and the
-    store.
+    The agent could forge a report, so the fields that are saved in the store have size limits.
     """
 
     status: Status

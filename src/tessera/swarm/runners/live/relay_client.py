@@ -1,4 +1,4 @@
-"""The worker's connection to the relay, its helper process inside a live session's sandbox.
+"""The worker's connection to the relay, a helper process in an interactive agent's sandbox.
 
 The worker listens and the relay connects. If the worker connected instead, the agent could redirect it by
 replacing the socket. The agent can also take over the relay, so responses have size and time limits and are
@@ -30,7 +30,10 @@ REASON_CHARS_MAX: Final = 200
 
 
 class RelayError(Exception):
-    """The relay has exited, or has sent no valid response in time. The connection is closed."""
+    """The helper process in an agent's sandbox has exited, timed out or sent an invalid response.
+
+    The connection to it is closed.
+    """
 
 
 class RelayClient:
@@ -112,7 +115,7 @@ class RelayClient:
         line = bytearray()
         while not line.endswith(b"\n"):
             if len(line) > RESPONSE_BYTES_MAX or self._runtime.elapsed_us() > deadline_us:
-                raise OSError("the sandbox's response exceeded the size or time limit")
+                raise OSError("Tessera's helper process there responded too slowly or with too much data")
             if not (data := connection.recv(2**16)):
                 raise OSError("Tessera's helper process in the sandbox has exited")
             line += data

@@ -1,4 +1,4 @@
-"""One live session: its worktree, its terminal and the agent program that runs there."""
+"""A live session: an interactive agent program that runs in tmux, with its own worktree."""
 
 from __future__ import annotations
 
@@ -143,14 +143,18 @@ class LiveSession:
         return strays.detached_from(self.terminal.pid) if self._options.is_sandboxed else set()
 
     def end_commands(self, spared: Collection[str]) -> None:
-        """Terminate the commands that a sandboxed agent is running, except those in `spared`."""
+        """Terminate the commands that a sandboxed agent is running.
+
+        `spared` lists the processes to leave running, as returned by an earlier call of `commands`.
+        """
         if self._options.is_sandboxed and self.terminal.is_running:
             strays.end_detached_from(self.terminal.pid, spared)
 
     def poll(self, *, search: bool = False) -> Activity:
         """Return the session's current activity. Its status is "unknown" until the program is ready.
 
-        With `search`, first check whether the user has started another conversation.
+        If the user starts a new conversation in the terminal, polling switches to it within 10 seconds. Pass
+        `search` to look for a new conversation immediately.
         """
         with self._polling:
             now_us = self._settings.runtime.elapsed_us()

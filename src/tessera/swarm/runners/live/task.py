@@ -31,7 +31,10 @@ SCREEN_LINES: Final = 8
 
 
 class LiveTask:
-    """Follows one task in a live session, and passes the agent's questions to the user and back."""
+    """Runs one task on an interactive agent in tmux.
+
+    It sends the prompt, tracks progress, forwards the agent's questions to the user and delivers the answers.
+    """
 
     def __init__(self, session: LiveSession, context: Context, settings: Settings) -> None:
         self._session = session
@@ -83,7 +86,10 @@ class LiveTask:
         return message
 
     def end(self, *, is_finished: bool) -> None:
-        """Record the task's tokens and cost, and stop the agent if it may still be working on the task."""
+        """Record the task's tokens and cost. If the task was cut short, also stop the agent program.
+
+        The program is left running if it is idle after an error.
+        """
         activity, self._session.on_event = self._session.activity, None
         if self._wake is None:
             return
@@ -95,8 +101,8 @@ class LiveTask:
     async def _deliver_answers(self) -> None:
         """Send the user's pending answers to the agent. If that fails, keep them for the next poll.
 
-        Codex cannot receive prompts in an empty conversation, so in that case the user is asked to type a
-        first message.
+        If the user has just started an empty Codex conversation, Tessera cannot send anything to it. The user
+        is then asked to type a first message.
         """
         if self._session.activity.status != "unknown":
             if await self._send("\n".join(self._undelivered_answers)):
@@ -174,9 +180,10 @@ class LiveTask:
         return None
 
     def _end_of_turn(self) -> str | None:
-        """Return the agent's last message if it ends the task, for example with a `DONE` or `FAILED` line.
+        """Handle the end of the agent's turn. Return its last message if the task is over.
 
-        Otherwise, send the message to the user as a question and return None.
+        A final `DONE` or `FAILED` line, for example, ends the task. If the task is not over, send the message
+        to the user as a question and return None.
         """
         activity = self._session.activity
         if activity.error:
@@ -191,7 +198,7 @@ class LiveTask:
         return None
 
     def _ask(self, text: str) -> None:
-        """Ask the user the question `text`, unless they were already asked since the agent last acted."""
+        """Ask the user the question `text`. Do nothing if the task is already waiting for the user."""
         if not self._is_waiting_for_user:
             name, self._is_waiting_for_user = self._session.name, True
             question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}\n(tessera open {name})"

@@ -55,8 +55,8 @@ class Terminal:
     def __init__(self, scratch: Path, runtime: Runtime, *, is_sandboxed: bool) -> None:
         """Choose the directory for tmux's socket and files.
 
-        Without a sandbox, that is `scratch`, which must be private and have a short path. With a sandbox, it
-        is a new directory that the agent cannot see.
+        An unsandboxed agent's terminal uses `scratch`, which must be private and have a short path. A
+        sandboxed agent's terminal gets a new directory that the agent cannot see.
         """
         self._hidden: TemporaryDirectory | None = None
         if is_sandboxed:

@@ -48,15 +48,15 @@ class Asker:
         wait_seconds: float,
         announce: Callable[[Request], object],
     ) -> None:
-        """Create an asker for one lease of a task.
+        """Set up the handling of an agent's permission requests for one lease of a task.
 
         Args:
             context: The task's handler context.
             worktree: The agent's worktree.
             long_requests: The directory for requests that are too long to show in a question.
             rules: What the agent may do without asking.
-            mode_rules: Stricter rules for a read-only mode such as `plan`, or None. They replace `rules`
-                until a request to switch modes is allowed.
+            mode_rules: Stricter rules for a read-only mode such as `plan`, or None. They apply until the
+                agent is allowed to leave that mode.
             approvals: The answers that people have already given for this task.
             wait_seconds: How long to wait for a person's answer.
             announce: Called with each request that a person is asked about.
@@ -94,7 +94,7 @@ class Asker:
         return decision
 
     def was_just_answered(self) -> bool:
-        """Return True if a person answered the pending request after `decide` stopped waiting.
+        """Return True if the pending permission request was answered just after the wait timed out.
 
         This makes a blocking query to the store.
         """

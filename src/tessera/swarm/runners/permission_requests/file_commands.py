@@ -45,7 +45,7 @@ _SED_SCRIPT: Final = re.compile(
 
 
 class Files(Struct, frozen=True):
-    """The words of a command that may name files, and whether the command changes those files."""
+    """A shell command's file arguments, and whether the command writes to those files."""
 
     paths: Sequence[str]
     writes: bool = False

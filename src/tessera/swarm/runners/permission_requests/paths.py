@@ -47,7 +47,7 @@ def is_protected(path: Path, worktree: Path) -> bool:
 
 
 def needs_no_approval(path: Path, worktree: Path, writes: bool) -> bool:
-    """Return True if any agent may access the resolved `path` without a person's approval.
+    """Return True if agents may access the resolved `path` by default, without a rule or approval.
 
     `writes` selects whether to check write access or read access.
     """

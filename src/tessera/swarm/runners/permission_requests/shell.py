@@ -117,7 +117,10 @@ def _list(node: Node, source: bytes) -> Iterator[Command | Redirection]:
 
 
 def _spaced(nodes: list[Node], source: bytes) -> list[Node]:
-    """Return the syntax tree `nodes` unchanged. Raise `Unsupported` unless only spaces separate them."""
+    """Check that adjacent syntax tree `nodes` are separated by plain spaces, and return `nodes`.
+
+    Raise `Unsupported` if anything else is between them.
+    """
     for left, right in pairwise(nodes):
         gap = source[left.end_byte : right.start_byte].decode()
         if not (_SPACE.fullmatch(gap) or (not gap and source.startswith(b">", right.start_byte))):

@@ -1,7 +1,7 @@
-"""Standing approvals: the answer "always" allows the same request in every later task of the queue.
+"""Standing approvals: answering "always" to a permission request also allows it in later tasks.
 
-Answers cannot be edited, so a revocation is stored as a note with a fixed text on the task that asked the
-question. When that task's retention period ends, the answer and the note are deleted together.
+A standing approval covers one queue, and the user can revoke it. Answers are immutable, so revoking adds a
+note to the task that asked. The answer and the note are both deleted when that task's retention period ends.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ def granted(store: Tessera, queue: str | None = None, text: str | None = None) -
 
 
 def revoke(store: Tessera, question_id: str) -> list[Question]:
-    """Revoke the "always" answer to a question, and to identical questions in the same queue.
+    """Revoke a standing approval, which a person gave by answering "always" to a permission request.
 
-    Return the questions whose answers were revoked.
+    Identical approvals in the same queue are revoked too. Return the questions whose answers were revoked.
     """
     given = store.question(question_id)
     if decision_of(given) != ALWAYS:

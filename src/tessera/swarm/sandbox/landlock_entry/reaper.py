@@ -1,13 +1,13 @@
-"""Tie all descendants of a command to its process group, even those that leave the group.
+"""Make sure that killing a sandboxed command's process group also kills all of its descendants.
 
-Tessera ends a command by killing its group, and so does the watchdog when a worker dies. Landlock has no
-process namespace that would end the rest, so three processes are involved:
+Tessera stops a command by killing its process group. A descendant that has left the group would survive,
+because Landlock has no PID namespace. To prevent that, a command runs as a chain of three processes:
 
-- The original process stays in the group and exits as the command does. If the command leaves processes
-  running, the original process first forks a copy of itself, which stays in the group.
-- Its child, the reaper, leaves the group and adopts all orphans. It kills them when the original process and
-  its copy are gone.
-- The reaper's child rejoins the group and becomes the command. Only this process is confined.
+1. The original process stays in the group and exits with the command's exit code. If the command leaves
+background processes, it first forks a stand-in that stays in the group.
+2. Its child, the reaper, leaves the group and adopts all orphans. Once the original process and any stand-in
+are gone, the reaper kills the orphans.
+3. The reaper's child rejoins the group and runs the command. Only this process is sandboxed.
 """
 
 import os
@@ -27,9 +27,10 @@ _FOR_COMMAND = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM}  #
 
 
 def fork() -> None:
-    """Fork twice, creating the reaper (which adopts and kills orphans) and the process to sandbox.
+    """Fork twice, and return only in the grandchild, which will run the sandboxed command.
 
-    This function returns only in the process to sandbox. The other two exit when their work is done.
+    The child adopts the command's orphans and later kills them. The calling process waits and exits with the
+    command's exit code.
     """
     group = os.getpgrp()
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, _FOR_COMMAND)
@@ -70,9 +71,10 @@ def _exit_like_command(reaper: int, reports: int) -> None:
 
 
 def _supervise(command: int, lifeline: int, report: int, listener: int | None) -> None:
-    """Reap descendants until none are left, or until the caller should kill the remaining ones.
+    """Reap the sandboxed command's processes until they have all exited.
 
-    That is when the `lifeline` pipe closes (the original process has died), or 2 seconds after SIGTERM.
+    Return early if this process's parent dies (which closes the `lifeline` pipe), or 2 seconds after SIGTERM.
+    The caller then kills the remaining processes.
     """
     signals, wakeup = os.pipe2(os.O_NONBLOCK)
     os.closerange(0, 3)
@@ -110,9 +112,10 @@ def _reap(command: int, report: int) -> bool:
 
 
 def _kill_descendants() -> None:
-    """Kill all descendants, by killing direct children until no more orphans are adopted.
+    """Kill all descendants of this process, one generation at a time.
 
-    Killing only direct children is safe, because their process ids cannot be reused until they are reaped.
+    This process is a subreaper, so the children of a killed child become its own children. Only direct
+    children are signalled, because their process ids cannot be reused until they are reaped.
     """
     while True:
         try:

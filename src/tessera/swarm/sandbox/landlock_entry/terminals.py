@@ -3,8 +3,8 @@
 Landlock can only grant access to all of /dev/pts, which would let a command read what the user types in any
 terminal. So /dev/pts stays denied, and a seccomp filter intercepts each `open` call that has the flags used
 by `openpty`. If the calling process holds the terminal's master side, the unconfined supervising process
-(`reaper.py`) opens the terminal on its behalf. All other calls proceed, subject to Landlock. The filter only
-adds access, so a process gains nothing by evading it.
+(`reaper.py`) opens the terminal on its behalf. All other calls proceed, subject to Landlock. A process that
+evades the filter is still denied by Landlock.
 """
 
 import ctypes
@@ -60,7 +60,11 @@ def listen() -> int | None:
 
 
 def serve(listener: int) -> None:
-    """Handle one `open` system call that the seccomp filter behind `listener` has intercepted."""
+    """Respond to one `open` system call that the seccomp filter `listener` has intercepted.
+
+    If the caller is opening its own pseudo-terminal, open it on the caller's behalf. Otherwise let the call
+    proceed, subject to Landlock.
+    """
     buffer = ctypes.create_string_buffer(_NOTIFICATION.size)
     try:
         kernel.call("ioctl", listener, _RECEIVE, buffer)
@@ -75,7 +79,7 @@ def serve(listener: int) -> None:
 def _open_for(listener: int, request: int, thread: int, path_address: int, flags: int) -> bool:
     """Open a pseudo-terminal on behalf of the sandboxed `thread`. Return True on success.
 
-    Return False unless the intercepted `open` call is for a terminal whose master side that thread holds.
+    The thread must already hold the terminal's master side. For any other terminal or file, return False.
     """
     try:
         with open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:
