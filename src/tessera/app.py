@@ -159,15 +159,14 @@ def restore(
 ) -> models.Restored:
     """Restore a store from a backup.
 
-    Leases in the backup are ended. New fencing tokens, event numbers and result numbers are higher than any
-    issued since the backup. Workers from before the restore therefore hold outdated tokens, and their writes
-    are rejected.
+    All leases in the backup are ended, and the store's counters, such as fencing tokens, jump far ahead.
+    Workers from before the restore therefore hold outdated tokens, and their writes are rejected.
 
     Args:
         file: The path of the backup.
         url: The SQLite file or D1 database to restore to. Defaults to `TESSERA_STORE`, then to
             `./tessera.db`.
-        force: Replace an existing store. A store that is in use or on D1 is never replaced.
+        force: Overwrite an existing SQLite store, unless it is in use. Not allowed for D1.
         unsound: Restore even if verifying the backup finds problems.
         tell: A progress callback, called as `tell(step, done, total)`.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
@@ -202,8 +201,8 @@ def new_epoch(url: Where | None = None, *, runtime: Runtime | None = None) -> mo
     Call this after restoring a store with another tool, such as `pg_restore`. It is not needed after
     `tessera.restore`. First stop every process that uses the store.
 
-    The store then starts a new epoch: new fencing tokens, event numbers and result numbers are higher than
-    any issued before.
+    This works by starting a new epoch: the store's counters, such as fencing tokens and event numbers, jump
+    far ahead of any value issued before.
 
     Args:
         url: The store's file or database. Defaults to `TESSERA_STORE`, then to `./tessera.db`.
@@ -244,7 +243,7 @@ def migrate_store(
     tell: ProgressCallback = ignore_progress,
     runtime: Runtime | None = None,
 ) -> models.Moved:
-    """Copy a whole store between SQLite, PostgreSQL and D1, preserving every row, number and receipt.
+    """Copy a whole store between SQLite, PostgreSQL and D1, with all of its data unchanged.
 
     Neither store may be in use. The copy cannot be opened until it has been compared with the source and
     verified. The source is left unchanged. If the migration is interrupted, call this again to resume it.
@@ -379,10 +378,10 @@ class LocalTransport:
         return self._runtime
 
     def name_owner(self, channel: str) -> None:
-        """Set the name under which answers to tasks' questions are recorded, such as "ana (cli)".
+        """Set the user name that is recorded when this transport answers a task's question.
 
-        The name combines the operating system's user name with `channel`, the interface in use. It applies
-        only to calls made without an API key.
+        The name is the operating system's user name followed by `channel`, such as "ana (cli)". It is not
+        used if the transport has an API key.
         """
         try:
             user = pwd.getpwuid(os.getuid()).pw_name
@@ -391,11 +390,17 @@ class LocalTransport:
         self._owner = structs.replace(self._owner, name=f"{user} ({channel})")
 
     def sign_in_token(self, recipient: sign_in_links.Recipient) -> str:
-        """Create the token of a sign-in link for the web UI. Raise `ScopeDenied` if an API key is in use."""
+        """Create the token of a sign-in link for the web UI.
+
+        Raise `ScopeDenied` if this transport is restricted to an API key.
+        """
         return str(self._engine.submit(sign_in_links.issue, self.caller(), recipient).result())
 
     def keeper(self) -> Keeper:
-        """Return the store's maintenance operations. Raise `ScopeDenied` if an API key is in use."""
+        """Return the store's maintenance operations, such as backup.
+
+        Raise `ScopeDenied` if this transport is restricted to an API key.
+        """
         if self._secret_sha256 is not None:
             raise ScopeDenied(
                 "only the store's owner can do this; open the store directly, without an API key"
@@ -408,7 +413,7 @@ class LocalTransport:
         return self._keeper()
 
     def close(self) -> None:
-        """Close the storage engine and the claim log used by `tessera lite`."""
+        """Close the storage engine and the ordered log that decides `tessera lite` claims."""
         self._engine.close()
         self._log.close()
 
@@ -421,7 +426,7 @@ class LocalTransport:
 
     @property
     def has_key(self) -> bool:
-        """True if the transport is restricted to an API key, so identifying the caller needs a read."""
+        """True if this transport is restricted to an API key's permissions."""
         return self._secret_sha256 is not None
 
     def caller(self) -> Caller:

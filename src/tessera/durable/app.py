@@ -152,7 +152,7 @@ class App:
     def task(self, function: Any = None, /, **given: Unpack[TaskOptions]) -> Any:
         """Turn a synchronous or async function into a task. Use it as `@app.task` or `@app.task(...)`.
 
-        Arguments and the result are validated and stored by their annotations, which can be JSON types,
+        Arguments and the result are stored as JSON and checked against the type annotations. Use JSON types,
         dataclasses, msgspec structs, Pydantic models, `TypedDict`, `NamedTuple`, enums, dates, `UUID`,
         `Decimal`, `Path`, bytes, and containers and unions of these. A value that would not come back
         unchanged is rejected. The keys of a dict arrive sorted, and a time zone arrives as a fixed offset.
@@ -163,7 +163,7 @@ class App:
         A parameter that is annotated as `TaskContext` or `SyncTaskContext`, or that is called `context` and
         has no annotation, receives the task's context. Type checkers expect it to come first.
 
-        A starting worker applies the declared limits and schedules, and removes those no longer declared.
+        Limits and schedules declared here are saved to the store, or removed, when a worker next starts.
 
         Args:
             function: The function.
@@ -177,7 +177,8 @@ class App:
                 alone: Resources on which the task holds an exclusive lock while it runs.
                 at_once: The maximum number of these tasks that run concurrently, across all workers.
                 per_minute: The maximum number of these tasks that start in any minute.
-                unique: True to create no task while one with equal arguments is unfinished. Or a function
+                unique: If True, skip the enqueue while a task with equal arguments is unfinished. Or a
+                    function
                     that takes the same arguments and returns the value to compare.
                 unique_for: How long a task that has succeeded still counts as a duplicate.
                 cron: Enqueue the task on this schedule, such as "0 3 * * 1". It gets no arguments.
@@ -247,7 +248,10 @@ class App:
         if not isinstance(seconds, int | float) or not seconds > 0:
             raise ValueError(f"{where}: pause_seconds must be a positive number")
         if self._limits.setdefault(resource, limit) != limit:
-            raise ValueError(f"{where} is already declared with other settings; reuse that limit")
+            raise ValueError(
+                f"{where} is already declared with other settings; call app.limit once per resource, and "
+                "share the object that it returns"
+            )
         return limit
 
     def setup(self) -> None:
@@ -359,7 +363,7 @@ class App:
             A context manager that yields the running worker.
 
         Raises:
-            TesseraError: The store is not set up, or the worker failed. `Handle.result` raises it too.
+            TesseraError: The app's queues could not be set up, or the worker failed.
         """
         worker = self._worker_with_notices(queues, parallel)
         thread = BackgroundWorker(worker)
@@ -418,7 +422,7 @@ class App:
             if isinstance(limit, Limit) and self._limits.setdefault(limit.resource, limit) != limit:
                 raise ValueError(
                     f"task {task.name}: the app already has another limit on {limit.resource} with "
-                    "different settings; pass that limit in `uses`"
+                    "different settings; declare the limit once, and pass the same object to every `uses`"
                 )
         earlier = self._declarations.get(task.name)
         # A notebook runs its cells again. In a file, a second definition is a mistake.

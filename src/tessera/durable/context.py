@@ -148,8 +148,8 @@ class BaseContext:
         owner = getattr(function, "__self__", None)
         if hasattr(type(owner), "_enqueuer") and function.__name__.startswith("enqueue"):
             raise Failed(
-                f"step {name!r} cannot call {function.__name__}, because the task handle that it returns "
-                f"cannot be recorded; use context.enqueue({getattr(owner, 'name', '')}, ...) instead. "
+                f"step {name!r} cannot call {function.__name__}, because a task handle cannot be "
+                f"a step's result; use context.enqueue({getattr(owner, 'name', '')}, ...) instead. "
                 "Nothing was enqueued",
                 retry=False,
             )
@@ -185,7 +185,9 @@ class BaseContext:
 
 def _check_task(task: object) -> None:
     if not hasattr(task, "child"):
-        raise Failed(f"{task!r} is not a task; decorate it with @app.task or use a step", retry=False)
+        raise Failed(
+            f"{task!r} is not a task; decorate it with @app.task, or run it with context.step", retry=False
+        )
 
 
 async def _handle(task: Task[..., T], step: Step) -> Handle[T]:
@@ -224,8 +226,9 @@ class TaskContext(BaseContext):
     After a crash, a retry or a wait, the function runs again from its first line, and recorded steps return
     their results immediately. Put everything that is slow, costs money or can differ between runs in a step.
 
-    Steps and waits can run concurrently, for example with `asyncio.gather`. When only waits remain, the
-    function is cancelled and the worker takes another task.
+    Steps and waits (sleeps, approvals and child tasks) can run concurrently, for example with
+    `asyncio.gather`. Once the function can do nothing but wait, its coroutine is cancelled to free the
+    worker. It is replayed when the wait is over.
 
     Example:
         @app.task
@@ -246,14 +249,14 @@ class TaskContext(BaseContext):
     def step(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """Call a function and record its result, or return the result that is already recorded.
 
-        A step runs again if it was interrupted before its result was recorded (see `idempotency_key`), or if
-        its exception failed the attempt. If the task function catches a step's exception, a replay raises the
-        same exception without running the step.
+        The step runs again if it was interrupted before its result was recorded (see `idempotency_key`), or
+        if it raised an exception that the task function did not catch. A caught exception is recorded, and a
+        replay raises it again without running the step.
 
         Args:
             name: The step's name. Names need not be unique.
             function: An async function, or a synchronous one, which runs in its own thread.
-            *args: The function's arguments. They are part of the step's identity, but are not stored.
+            *args: The function's arguments. Only a hash is stored, to recognise the step on a replay.
             **kwargs: The function's keyword arguments.
 
         Returns:
@@ -409,7 +412,7 @@ class SyncTaskContext(BaseContext):
         Args:
             name: The step's name. Names need not be unique.
             function: The function, which runs in the calling thread.
-            *args: The function's arguments. They are part of the step's identity, but are not stored.
+            *args: The function's arguments. Only a hash is stored, to recognise the step on a replay.
             **kwargs: The function's keyword arguments.
 
         Returns:

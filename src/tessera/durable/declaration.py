@@ -23,7 +23,7 @@ class Declaration:
         fields: The fields of `Tessera.enqueue` that every call shares.
         attempts: The number of failures after which the task is dead, or None to use the queue's
             `max_attempts`.
-        limit: The `at_once` and `per_minute` of the task's kind, or None.
+        limit: The concurrency and rate limits (`at_once`, `per_minute`), or None if neither is set.
         schedule: The arguments of `Tessera.define_schedule`, or None.
     """
 

@@ -6,7 +6,7 @@ from tessera.worker.outcomes import Failed
 
 
 class CodeChanged(Failed):
-    """The task function made different calls on a replay than an earlier attempt recorded.
+    """A replayed task function's steps do not match those recorded by an earlier attempt.
 
     The task fails without a retry.
     """

@@ -60,7 +60,7 @@ class Execution:
         return instant_us(self.held.lease.claimed_at) + self.elapsed_us() - self._start_us
 
     def run_seconds(self) -> float:
-        """Return the time since the function started."""
+        """Return the seconds since this run of the task function started."""
         return (self.elapsed_us() - self._start_us) / SECOND_US
 
     async def open(self) -> None:
@@ -74,7 +74,7 @@ class Execution:
             )
 
     def find(self, call: Call) -> models.Step | None:
-        """Return the call's recorded result or failure, or None if it has neither."""
+        """Return the recorded result or failure of a step or wait, or None if there is none."""
         recorded = self.journal.recorded
         key = self._standing.get(call.key, call.key)
         # If one run has both, the step was cancelled while its result was being recorded.
@@ -84,23 +84,23 @@ class Execution:
             return self.replay.find(call, key, recorded)
 
     def entry(self, call: Call, kind: str, **fields: Any) -> Entry:
-        """Create the journal entry for a call."""
+        """Create the entry that records a step or wait in the task's step journal."""
         detail = {"run": self.number, "position": call.position, **fields.pop("detail", {})}
         return {"key": call.key, "name": call.name, "kind": kind, "detail": detail, **fields}
 
     def next_turn(self) -> dict[str, int]:
         """Return `{"turn": n}`, which records that a step or wait was the nth to finish in this run.
 
-        A replay delivers results in this order. The dict is empty if the task function has made no concurrent
-        calls, or if the caller is not on the worker's event loop.
+        A replay returns the results of concurrent steps in this order. The order is tracked only for
+        concurrent calls on the worker's event loop. In all other cases the dict is empty.
         """
         return {"turn": next(self._ranks)} if self._has_branches and self._is_on_loop() else {}
 
     async def take_turn(self, detail: dict[str, Any], request: Awaitable[Any] | None = None) -> None:
-        """Await `request`, then wait until the steps that finished earlier have returned their results.
+        """Hold back a step's result, so that concurrent steps return in their recorded order.
 
-        `detail` is the metadata of a step's journal entry. If it has no "turn" (finishing order), only
-        `request` is awaited.
+        `detail` is the step's journal metadata, whose "turn" gives its place in that order. A step without a
+        turn is not held back. `request`, if given, is also awaited.
         """
         if "turn" in detail and self._is_on_loop():
             started = None if request is None else asyncio.ensure_future(request)
@@ -148,9 +148,9 @@ class Execution:
 
     @contextmanager
     def interrupting(self) -> Iterator[None]:
-        """Context manager that makes any exception from its `with` block end this run.
+        """Context manager that aborts this run of the task function if the `with` block raises.
 
-        The run ends even if the task function catches the exception.
+        The run is aborted even if the task function catches the exception.
         """
         try:
             yield
@@ -160,7 +160,11 @@ class Execution:
 
     @contextmanager
     def working(self) -> Iterator[None]:
-        """Context manager that keeps the task function from being suspended during its `with` block."""
+        """Context manager that marks a step or store request as in progress.
+
+        A task function that is only waiting gets suspended to free its worker. That is postponed until no
+        such work is in progress.
+        """
         self.busy += 1
         self._has_branches |= current_branch() is not self.replay.main_branch
         try:

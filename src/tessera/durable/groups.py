@@ -1,10 +1,10 @@
 """Step groups, which tie together the steps of one framework call, such as a Pydantic AI agent run.
 
-A framework may run the steps of one call in several asyncio tasks. Replay would treat these steps as
-concurrent code: it would not detect changed inputs, and could swap identical steps of different calls.
+A replay can detect changed inputs only in sequential code, but a framework may spread one call's steps over
+several asyncio tasks. A replay could then miss a change, or mix up identical steps from two calls.
 
-A group prevents this. It first records one step for the whole call, and then adds that step's key to the
-identity of every step and wait in the group.
+A group solves both problems. It records one sequential step with the call's inputs, and tags every step and
+wait inside the group with that step's key.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from tessera.durable.usage import running_step
 
 
 def calling_branch(context: TaskContext) -> object:
-    """Return the asyncio task or thread on whose behalf the calling code runs.
+    """Return the asyncio task or thread that counts as the caller when steps are replayed.
 
-    If the caller is the only task of an event loop other than the worker's, as under `asyncio.run`, return
-    the loop's thread.
+    This is normally the current asyncio task. If a synchronous task function calls `asyncio.run`, and that
+    loop has only one task, it is the function's thread.
     """
     if asyncio.get_running_loop() is not context._execution.worker.loop and len(asyncio.all_tasks()) == 1:
         return threading.current_thread()
@@ -45,13 +45,13 @@ def new_id(context: TaskContext, name: str) -> str:
 
 @asynccontextmanager
 async def group(context: TaskContext, name: str, inputs: object, branch: object) -> AsyncIterator[bool]:
-    """Context manager that groups the steps and waits of its `with` block for replay.
+    """Context manager that keeps a replay from mixing up this block's steps with similar ones.
 
-    It first records a step called `name`, identified by `inputs`. That step's key becomes part of the
-    identity of each call in the block. `branch` is the asyncio task or thread that starts the group.
+    It first records a step called `name` with a hash of `inputs`. Steps and waits in the `with` block then
+    match only those recorded under that first step. `branch` is the calling asyncio task or thread.
 
     Yields:
-        True if the task function started the group directly, and not from concurrent code.
+        True if the task function entered the block directly, and not from concurrent code.
 
     Raises:
         CodeChanged: An earlier attempt had different inputs at this point of the task function.
@@ -66,4 +66,4 @@ async def group(context: TaskContext, name: str, inputs: object, branch: object)
 
 
 async def _start(inputs: object) -> None:
-    """The empty body of a group's first step, which exists only to record a digest of `inputs`."""
+    """Do nothing. `group` runs this as a step in order to record a hash of `inputs`."""

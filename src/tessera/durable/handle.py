@@ -91,8 +91,8 @@ class Handle(Generic[R]):
     def result(self, timeout: float | None = None) -> R:
         """Wait until the task has ended, and return its result.
 
-        If no worker takes the task, this logs one warning with the command that starts a worker. If the
-        task waits for an approval, it logs the command that answers.
+        If no worker takes the task, a warning explains how to start one. If the task needs an approval, a log
+        message shows the command with which to give it.
 
         Args:
             timeout: The longest time to wait, in seconds. Default: unlimited.
@@ -150,8 +150,8 @@ class Handle(Generic[R]):
         view = self._task.app.store.task(self._task_id, follow=True)
         if view.kind != self._task.name:
             raise InvalidRequest(
-                f"task {self._task_id} is a {view.kind} task, not {self._task.name}, so this handle cannot "
-                "refer to it: use another task_id"
+                f"task {self._task_id} is a {view.kind} task, not {self._task.name}; check the id that "
+                "was passed to .handle(...) or .options(task_id=...)"
             )
         return view
 

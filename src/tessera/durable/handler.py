@@ -30,9 +30,9 @@ class TaskHandler:
     ) -> None:
         """Create a handler for the declared `task`.
 
-        `attempts` maps a queue's name to the task's attempt limit in that queue. It lists only queues whose
-        `max_attempts` is higher than the task's `retries` option allows, because the handler must then
-        enforce the limit itself.
+        `attempts` maps a queue's name to the number of attempts that the task's `retries` option allows. It
+        lists only queues that would otherwise retry more often. The handler enforces the limit in those
+        queues.
         """
         self._task, self._limits, self._attempts, self._runtime = task, limits, attempts, runtime
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
@@ -58,9 +58,9 @@ class TaskHandler:
         return self._output(result)
 
     def _prepare(self, lease: models.Lease) -> Any:
-        """Return the task function with its arguments bound.
+        """Check that this attempt may run, and return the task function with its arguments bound.
 
-        Raise `Failed` if the task's input is invalid or no retries are left.
+        Raise `Failed` if crashes have used up the task's retries, or if the task's input is invalid.
         """
         if self._is_exhausted(lease, lease.failures):  # the store retries after a crash, as the queue allows
             raise Failed(

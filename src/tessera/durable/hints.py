@@ -1,6 +1,7 @@
 """Type hint helpers: evaluate annotations, and describe a value's type as JSON.
 
-The description is stored with an unannotated step's result, so that a replay can restore the result's type.
+If a step's function has no return annotation, the description is stored with the result, so that a replay can
+restore the result's type.
 """
 
 from __future__ import annotations
@@ -107,7 +108,10 @@ def awaited(hint: Any) -> Any:
 
 
 def describe(value: object) -> Any:
-    """Return a small JSON description of a value's type for `resolve`, or None if the value is plain JSON."""
+    """Describe a value's type as JSON, so that the type can be restored later.
+
+    Return None if the value is plain JSON.
+    """
     try:
         return _describe(value)
     except RecursionError:
@@ -215,9 +219,9 @@ def _find_class(description: str) -> type:
 
 
 def _modules_called(name: str) -> Iterable[ModuleType]:
-    """Yield the imported modules that may be the module called `name`.
+    """Yield the imported modules that match `name`, with or without a package prefix.
 
-    A module run as a script has no package prefix, so `jobs` and `myapp.jobs` are treated as matches.
+    For example, `jobs` matches `myapp.jobs`, because a module loses its prefix when it is run as a script.
     """
     if name in sys.modules:
         yield sys.modules[name]

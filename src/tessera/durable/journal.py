@@ -33,7 +33,7 @@ class Journal:
 
     Attributes:
         recorded: The steps that earlier attempts recorded, by key, oldest first. Filled by `open`.
-        scope: A random id that is the same for all attempts, and for requeues that keep the steps.
+        scope: The journal's random id, from which the steps' idempotency keys are derived.
     """
 
     def __init__(self, held: HeldLease) -> None:
@@ -72,7 +72,7 @@ class Journal:
         return await self._held.link.store.steps(self._task_id, after=after, limit=PAGE_MAX)
 
     async def large_output(self, step: models.Step) -> Any:
-        """Return the output of a step that is stored in blobs."""
+        """Download and decode a step's output that was too large to store inline."""
         parts = [await self._held.request(partial(self._blob, sha256)) for sha256 in step.blobs]
         return msgspec.json.decode(b"".join(parts))
 
@@ -100,10 +100,10 @@ class Journal:
             await (waiting[0] if len(waiting) == 1 else asyncio.gather(*waiting))
 
     def record_directly(self, store: Tessera, entry: Entry) -> bool:
-        """Try to store one small entry without going through the event loop. Return True on success.
+        """Try to record one step from the calling thread, bypassing the event loop.
 
-        On False, pass the entry to `record`, which handles large outputs, outages and renewed leases. Writing
-        an entry twice is safe, because the store keeps the first write of each key.
+        Return False if the output is too large or the write fails. The caller should then use `record`, which
+        handles both cases. Recording the same step twice is harmless.
         """
         if len(msgspec.json.encode(entry["output"])) > STEP_OUTPUT_BYTES_MAX:
             return False

@@ -41,7 +41,8 @@ class Notices:
     def parked(self, task_id: str, park: int) -> None:
         """Log that a task is waiting for an answer, with the command that answers it.
 
-        `park` counts the times that the task has waited for input. Each wait is logged only once.
+        `park` identifies the wait: it is 1 the first time that the task waits for input, then 2, and so on.
+        Each wait is logged only once.
         """
         if self._is_new(task_id, park):
             with suppress(TesseraError):
@@ -114,19 +115,19 @@ class Notices:
 
 
 class NoticeLog(Log):
-    """An app worker's default listener, which also logs open questions and earlier workers' leases."""
+    """Logs a worker's activity, with notices about tasks that need an answer or are still leased."""
 
     def __init__(self, notices: Notices, queues: list[str]) -> None:
         self._notices = notices
         self._first_lines = notices.at_start(queues)
 
     def started(self, line: str) -> None:
-        """Log the worker's startup `line`, then the tasks that are still leased or need an answer."""
+        """Log the worker's startup `line`, then any open questions and other workers' leases."""
         for each in (line, *self._first_lines):
             announce(each)
 
     def settled(self, report: Report) -> None:
-        """Log an attempt. If it asked a question, also log how to answer."""
+        """Log how an attempt ended. If the task now waits for an answer, also log how to give it."""
         super().settled(report)
         if report.word == PARKED:
             lease, loop = report.lease, asyncio.get_running_loop()

@@ -46,7 +46,7 @@ class Parameters:
             self._shapes  # noqa: B018
 
     def check(self) -> None:
-        """Raise `TypeError` if an annotation still cannot be evaluated."""
+        """Raise `TypeError` if one of the function's annotations uses an undefined name."""
         try:
             self._shapes  # noqa: B018
         except NameError as error:
@@ -139,12 +139,13 @@ class Parameters:
         for index, each in enumerate(self._full.parameters.values()):
             if each.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
                 raise TypeError(
-                    f"task {self._name} takes {each}, but arguments are stored by name; take a list or a "
-                    "dict as a single parameter instead"
+                    f"task {self._name} takes {each}, but tasks do not support *args or **kwargs; take a "
+                    "list or a dict as a single parameter instead"
                 )
             if index == 0 and each.name in ("self", "cls"):
                 raise TypeError(
-                    f"task {self._name} is a method; use a function, or register app.task(instance.method)"
+                    f"task {self._name} is a method with no instance; use a plain function, or create an "
+                    "instance and call app.task(instance.method)"
                 )
 
     def _find_context(self) -> str | None:
@@ -158,7 +159,8 @@ class Parameters:
             if match and bool(match[1]) is self.is_async:
                 kind, expected = ("async", "") if self.is_async else ("synchronous", "Sync")
                 raise TypeError(
-                    f"task {self._name} is {kind}; annotate {name} as tessera.{expected}TaskContext"
+                    f"task {self._name} is {kind} but has the wrong context type; annotate {name} as "
+                    f"tessera.{expected}TaskContext"
                 )
             if match or (name == "context" and annotation in (Parameter.empty, Any)):
                 found.append(name)

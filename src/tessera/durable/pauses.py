@@ -55,10 +55,11 @@ def leaves(error: BaseException) -> Iterator[BaseException]:
 def release_for(
     error: BaseException, limits: Iterable[Limit], uses: Collection[str], now_seconds: float
 ) -> Release | None:
-    """Return a `Release` that delays the task if `error` matches a limit's `pause_on`, or else None.
+    """If `error` is a rate limit error, return a `Release` that retries the task after a pause.
 
-    The matching limit's resource is paused too. Limits named in `uses` take precedence. If several limits
-    match and none is in `uses`, it is unclear which resource is rate limited, so none is paused.
+    Return None unless `error` matches the `pause_on` of one of `limits`. The `Release` also pauses that
+    limit's resource. If several limits match, `uses` (the task's resources) decides among them. If it names
+    none of them, only the task is delayed.
     """
     errors = list(leaves(error))
     matching = [limit for limit in limits if any(isinstance(each, limit.pause_on) for each in errors)]

@@ -32,7 +32,7 @@ group_key: ContextVar[str] = ContextVar("tessera_group_key", default="")
 
 
 def current_branch() -> object:
-    """Return the asyncio task or the thread that is running."""
+    """Return the caller's "branch" of execution: its asyncio task if it has one, else its thread."""
     try:
         return asyncio.current_task()
     except RuntimeError:
@@ -47,8 +47,8 @@ def digest(*parts: object) -> str:
 class Call(Struct, frozen=True):
     """One step or wait (such as a sleep) requested by a task function.
 
-    `branch` is the asyncio task or thread that made the call. `position` numbers the calls that the task
-    function makes directly, and is None for concurrent or nested calls.
+    `branch` is the asyncio task or thread that made the call. `position` is the call's number (1, 2, ...) in
+    the task function's sequential code, or None for a concurrent or nested call.
     """
 
     key: str
@@ -110,10 +110,9 @@ class Replay:
             first_branch, first_opaque = self._first_callers.setdefault(key[:32], (branch, opaque))
             if first_branch is not branch and not all(map(_is_same, opaque, first_opaque)):
                 raise Failed(
-                    f"concurrent branches both run a step named {name!r} with the same arguments but with "
-                    "different closures or methods of different objects, so a replay could swap their "
-                    "results. Pass what differs as an "
-                    "argument of the step, or give each step its own name.",
+                    f"concurrent branches both run a step named {name!r} with the same arguments, so a "
+                    "replay could swap their results. The two functions differ only in their closure or "
+                    "`self`. Pass what differs as an argument of the step, or give each step its own name.",
                     retry=False,
                 )
             # Only steps on the worker's event loop are replayed in the order in which they finished. After
@@ -130,8 +129,8 @@ class Replay:
     def identify_wait(self, name: str, *inputs: str) -> Call:
         """Create the `Call` for a sleep, an approval or a wait for child tasks.
 
-        In concurrent code, the key also includes the previous call of the same asyncio task or thread. This
-        tells apart waits that are otherwise identical.
+        Two concurrent waits can look identical. To tell them apart on a replay, each is also identified by
+        the preceding call in its asyncio task or thread.
         """
         is_ordered = current_branch() is self.main_branch or group_key.get()
         if not is_ordered or self._unresolved:
@@ -147,8 +146,8 @@ class Replay:
     def allow_changes(self) -> None:
         """Stop raising `CodeChanged` for the rest of this run.
 
-        Use this when the task function may rightly make different calls than an earlier run did, for example
-        because a step has returned a new result.
+        Use this when the task function may legitimately take a new path, for example after a step that failed
+        in an earlier attempt succeeds.
         """
         self._checks_changes = False
 

@@ -113,8 +113,8 @@ async def _finish(
 ) -> tuple[Any, BaseException | None]:
     """Write the run's remaining journal entries, and return its final `(result, exception)`.
 
-    If there are `pending` waits, the task function was stopped partway. `result` and `error` are then
-    replaced by the `Split`, `Park` or `Release` that makes the task wait.
+    If `pending` is not empty, the task function stopped to wait for a sleep, an answer or child tasks. The
+    returned result is then the instruction that tells the worker to suspend the task.
     """
     if execution.interruption is not None and not isinstance(execution.interruption, Suspended):
         error = execution.interruption

@@ -53,7 +53,7 @@ def shape_of(hint: Any, namespace: Mapping[str, Any] | None = None) -> Shape:
 
     Args:
         hint: The type.
-        namespace: Local names that the annotations of its classes may use. The result is cached, so later
+        namespace: Local names for resolving annotations inside `hint`. The result is cached, so later
             calls need no namespace.
 
     Raises:
@@ -247,9 +247,10 @@ def _scalar(hint: Any) -> Shape:
 
 
 def _without_field_settings(note: Any) -> list[Any]:
-    """Strip the alias from a Pydantic `Field` annotation, keeping only its constraints.
+    """Return an `Annotated` metadata item as a list, reduced to its constraints if it has an alias.
 
-    Pydantic supports aliases only on the fields of a model. Other annotations are kept unchanged.
+    Pydantic allows `Field(alias=...)` only on a model's fields, and this annotation is validated outside a
+    model.
     """
     has_alias = any(getattr(note, name, None) for name in ("validation_alias", "serialization_alias"))
     return note.metadata if has_alias else [note]

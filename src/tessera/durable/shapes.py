@@ -57,7 +57,7 @@ class Scalar(Shape):
 
 
 class Converted(Shape):
-    """A type that is built from another type, such as a path from a string."""
+    """A `Shape` that decodes JSON with `inner`, then passes the value to `build`, such as `Path`."""
 
     def __init__(self, inner: Shape, build: Callable[[Any], Any], extra: Schema | None = None) -> None:
         self.inner, self.build, self.extra = inner, build, extra or {}
@@ -186,10 +186,10 @@ class Record(Shape):
 
 
 class Choice(Shape):
-    """A union type.
+    """A `Shape` for a union type, such as `A | B`.
 
-    If several members accept the JSON, the first whose value encodes back to the same JSON is used. Failing
-    that, the member that preserves the most keys is used.
+    If the JSON is valid for several of the types, the first that loses no information is chosen. Failing
+    that, the type that keeps the most keys is chosen.
     """
 
     def __init__(self, members: list[Shape]) -> None:
@@ -246,7 +246,10 @@ def _shared_keys(first: Any, second: Any) -> int:
 
 @cache
 def _by_name(adapter_class: Any) -> dict[str, bool]:
-    """Return the arguments with which Pydantic 2.11 and later accept field names as well as aliases."""
+    """Return the `validate_json` keyword arguments that allow both field names and aliases.
+
+    The dict is empty before Pydantic 2.11, which added these arguments.
+    """
     supported = "by_name" in inspect.signature(adapter_class.validate_json).parameters
     return {"by_alias": True, "by_name": True} if supported else {}
 
@@ -281,7 +284,7 @@ def _default(field: Field) -> Schema:
 
 
 def _inlined(schema: Schema) -> Schema:
-    """Replace the references in a schema with their definitions. A recursive reference accepts anything."""
+    """Replace each `$ref` in a JSON Schema with its definition. A recursive `$ref` is dropped."""
     definitions = schema.pop("$defs", {})
 
     def inline(part: Any, outer: tuple[str, ...]) -> Any:

@@ -1,11 +1,11 @@
-"""Decide which exceptions from steps are replayed.
+"""Decide whether a replay runs a failed step again, or only raises its recorded exception.
 
-A step whose exception fails the attempt must run again on the retry. But if the task function catches the
-exception and continues, for example with another model, every replay must raise the same exception to take
-the same path.
+If the task function did not catch the step's exception, the retry must run the step again. If the function
+caught the exception and continued, for example with another model, every replay must raise the same exception
+so that it takes the same path.
 
-A caught exception is therefore saved in the step journal along with the next write. If the exception later
-ends the attempt after all, a "withdrawn" marker is saved, so that the step runs again.
+Caught exceptions are therefore saved in the journal (the task's recorded steps). If a saved exception later
+fails the attempt after all, it is marked as "withdrawn", and the step runs again.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ _MAIN_MODULES: Final = frozenset({"__main__", "__mp_main__"})  # a script also h
 
 @dataclass(eq=False)
 class Failure:
-    """An exception that a step raised in this run.
+    """An exception that a step raised in this run of the task function.
 
-    `entry` is the journal entry still to be written for the exception, or None once it has been handed over
-    for writing.
+    `entry` is the data to save among the task's recorded steps. It is set to None once taken, so that it is
+    saved only once.
     """
 
     key: str
@@ -61,10 +61,10 @@ class StepFailures:
             self._unhandled.append(failure)
 
     def before(self, call: Call) -> list[Failure]:
-        """Return the step exceptions that the task function caught before it made `call`.
+        """Return the step exceptions that the task function must have caught in order to reach `call`.
 
-        Reaching `call` shows that they were caught. For a concurrent call, only exceptions from the same
-        asyncio task or thread count, plus any that it is currently handling.
+        If `call` is concurrent, these are limited to exceptions raised in the same asyncio task or thread,
+        and those that an enclosing `except` block is handling.
         """
         with self._lock:
             if call.position is not None or not self._unhandled:
@@ -76,7 +76,7 @@ class StepFailures:
             ]
 
     def handled(self, failures: list[Failure]) -> list[Entry]:
-        """Mark `failures` as caught by the task function, and return their unwritten journal entries."""
+        """Mark `failures` as caught by the task function, and return the entries still to be saved."""
         if not failures:
             return []
         with self._lock:
@@ -84,16 +84,16 @@ class StepFailures:
             return _take_entries(failures)
 
     def unrecorded(self) -> list[Entry]:
-        """Remove and return the journal entries of all step exceptions that are not yet written."""
+        """Return an entry for each step exception that is not yet saved. The caller must save them."""
         with self._lock:
             failures, self._unrecorded = self._unrecorded, []
             return _take_entries(failures)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the journal entries to write when `error` ends the attempt.
+        """Return the entries to save when `error` fails the attempt, so that failed steps run again.
 
-        They mark as withdrawn the step exceptions that led to `error` or were never handled, so the retry
-        runs those steps again. Any exceptions that are not yet written follow.
+        Each step exception that caused `error` or was never caught gets a "withdrawn" marker, which stops it
+        from being replayed. The list ends with the entries of any unsaved step exceptions.
         """
         causes = {id(cause) for cause in _chain(error)}
         with self._lock:
@@ -120,9 +120,10 @@ def _chain(error: BaseException) -> Iterator[BaseException]:
 
 
 def standing_failures(recorded: Mapping[str, models.Step]) -> dict[str, str]:
-    """Map the key of each failed step to the journal key of its recorded exception.
+    """Find the steps whose recorded exception a replay must raise again.
 
-    A replay raises these exceptions again. Exceptions marked as withdrawn (to be retried) are left out.
+    Return a map from each step's key to the key of its exception in `recorded`. Exceptions marked as
+    withdrawn are left out, because those steps run again.
     """
     failed = (key for key, entry in recorded.items() if entry.error is not None)
     return {key.partition(FAILED)[0]: key for key in failed if key + _WITHDRAWN not in recorded}

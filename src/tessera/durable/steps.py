@@ -34,8 +34,8 @@ CANCEL_MARGIN_SECONDS: Final = 1.0
 class Step:
     """One call of `context.step`.
 
-    The constructor assigns the key under which the result is recorded. Identical steps are numbered in order
-    of creation, so create the step before any `await` lets concurrent code change that order.
+    Identical steps are told apart by the order in which they are created. Create the `Step` as soon as the
+    call is made, without awaiting first, so that the order is the same on every replay.
     """
 
     def __init__(
@@ -64,7 +64,7 @@ class Step:
 
     @property
     def call(self) -> Call:
-        """The step's journal key, name and position in the task function."""
+        """The step's name, its position in the task function, and the key of its recorded result."""
         return self._call
 
     async def run(self) -> Any:
@@ -132,10 +132,11 @@ class Step:
         return self._function if test is None else test.step_function(self._call.name, self._function)
 
     async def _expect_cancellation(self, entry: models.Step) -> None:
-        """Replay a cancelled step by sleeping until it is cancelled again, for example by a timeout.
+        """Replay a step that was cancelled last time, by sleeping until it is cancelled again.
 
-        A timeout may have covered earlier steps too, so the sleep lasts as long as the whole earlier run did,
-        plus a margin. If no cancellation comes, this returns and the caller continues with the step.
+        The usual cause is a timeout. It may have started at any point in the earlier run, so the sleep lasts
+        as long as that run did, plus a margin. If nothing cancels the sleep, the caller runs the step
+        normally.
         """
         try:
             await asyncio.sleep(entry.detail["run_seconds"] + CANCEL_MARGIN_SECONDS)
@@ -197,9 +198,10 @@ class Step:
         execution.failures.add(Failure(key, call.branch, error, entry))
 
     def _convert(self, value: Any, step: RunningStep) -> tuple[list[Entry], Any]:
-        """Convert a step's return value for recording.
+        """Convert a step's return value to JSON for recording.
 
-        Return the journal entries to write, and the value decoded from JSON, as every replay will see it.
+        Return the entries to save, and a copy of the value decoded from that JSON. The task function gets the
+        copy, so that the first run and every replay see the same value.
         """
         execution = self._execution
         execution.latest_result = execution.number
@@ -230,10 +232,10 @@ class Step:
 
 
 def _round_trip(value: Any, hint: Any) -> tuple[Any, Any, dict[str, Any]]:
-    """Return a step's result as JSON, the copy decoded from that JSON, and any type details to record.
+    """Convert a step's result to JSON and back. Return `(json, decoded copy, metadata)`.
 
-    If the result does not match `hint`, its actual type is used. Failing instead would discard work that may
-    have cost money, such as an LLM call.
+    If the result does not match `hint`, it is converted according to its actual type, which is described in
+    the metadata. Failing instead would discard work that may have cost money, such as an LLM call.
     """
     if hint is not Any:
         with suppress(values.InvalidValue):

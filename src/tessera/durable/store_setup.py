@@ -1,7 +1,7 @@
 """Bring a store's queues, limits and schedules in line with what an app declares.
 
-A setting that the code does not declare belongs to the operator and is never changed. A change that the API
-key does not allow is reported as the command that an administrator must run.
+A setting that the code does not declare belongs to the operator and is never changed. If the API key does not
+allow a change, the user is shown the command that an administrator must run.
 """
 
 from __future__ import annotations
@@ -51,7 +51,10 @@ class StoreSetup:
         tasks: Collection[Declaration],
         limits: Iterable[Limit],
     ) -> None:
-        """Collect the declarations. `owner` identifies the app, and `settings` apply to all of its queues."""
+        """Collect the limits and schedules that the app wants, and read the store's queues.
+
+        `owner` identifies the app. `settings` apply to all of its queues.
+        """
         self._store, self._owner, self._settings = store, owner, settings
         self._most_attempts = max((task.attempts or 0 for task in tasks), default=0)
         self._queues = {queue.name: queue for queue in store.queues()}
@@ -80,9 +83,8 @@ class StoreSetup:
     def apply(self, queues: Collection[str], served: Collection[str]) -> None:
         """Create or update the app's `queues`, limits and schedules in the store.
 
-        `served` names the queues that a worker will claim from. The API key may lack permission for a change
-        that these queues need. In that case, a missing queue, limit or schedule raises `NotFound`, and one
-        with outdated settings logs a warning.
+        `served` names the queues that the worker will claim from. If the API key may not create something
+        that they need, raise `NotFound`. If it may not update an outdated setting, only log a warning.
         """
         names = [*dict.fromkeys([*served, *queues])]
         recorded = targets.read_record(self._store)
@@ -109,9 +111,9 @@ class StoreSetup:
             log.warning("%s", _advice("the store's settings differ from the app's", self._different))
 
     def attempts(self, task: Declaration) -> dict[str, int]:
-        """Return the task's attempt limit, by queue name, where it is below the queue's `max_attempts`.
+        """Map each queue that would retry `task` too often to the task's own attempt limit.
 
-        The store would retry the task too often in these queues, so the worker enforces the limit.
+        The worker enforces the limit in these queues.
         """
         attempts = {name: task.attempts or usual for name, usual in self._usual_attempts.items()}
         return {
@@ -123,9 +125,9 @@ class StoreSetup:
     def _cover_retries(self, name: str, recorded: list[Declared]) -> tuple[int, list[Declared]]:
         """Compute a `max_attempts` for the queue `name` that is high enough for every task's `retries`.
 
-        Return the number and a list. If the number had to be increased for this app, the list holds an entry
-        that remembers the original value. Tasks that declare no `retries` keep the original value, and the
-        queue returns to it once no task needs more.
+        Return `(max_attempts, entries to store)`. If this app raises the queue's `max_attempts`, one entry
+        saves the previous setting. That setting still applies to tasks without `retries`, and is restored
+        once no task needs more.
         """
         target, current = Target(RETRIES, name, name), self._queues.get(name, DEFAULTS).max_attempts
         entries = [entry for entry in recorded if entry.target == target]

@@ -29,8 +29,8 @@ Settings = dict[str, Any]
 class Target(NamedTuple):
     """Identifies a store setting that an app can declare, such as a limit or a schedule.
 
-    `form` is "limit" (on a task kind), "shared limit", "schedule" or "retries" (a queue's `max_attempts`).
-    `queue` is empty for a shared limit.
+    `form` is "limit" (on one task function in one queue), "shared limit" (on a resource, across all queues),
+    "schedule" or "retries" (a queue's `max_attempts`). `queue` is empty for a shared limit.
     """
 
     form: str
@@ -44,7 +44,7 @@ class Target(NamedTuple):
 
 
 class Declared(msgspec.Struct, frozen=True):
-    """A stored note that the app `owner` has declared a limit, schedule or retry count with `settings`."""
+    """A stored record of one limit, schedule or retry count, and of the app (`owner`) declaring it."""
 
     target: Target
     owner: str
@@ -81,7 +81,10 @@ def are_same(first: Settings | None, second: Settings) -> bool:
 
 
 def is_named_like_declared(target: Target, settings: Settings, queues: Collection[str]) -> bool:
-    """Return True if `target` is a schedule in one of `queues` and has an app-style name, "QUEUE.KIND"."""
+    """Return True if `target` looks like a schedule that `@app.task` created in one of `queues`.
+
+    Such schedules are named "QUEUE.KIND".
+    """
     is_candidate = target.form == SCHEDULE and target.queue in queues
     return is_candidate and target.name == f"{target.queue}.{settings['task']['kind']}"
 

@@ -100,7 +100,7 @@ class Task(Generic[P, R]):
                 task_id: Your own id. Enqueuing the same call again returns the existing task.
                 title: A label for task lists. Derived from the arguments by default.
                 delay: How long to wait before the task can start, up to 30 days.
-                unique_key: No task is created while another call of this function holds the same key.
+                unique_key: Skip the enqueue while an unfinished task of the same name has this key.
                 depends_on: The ids of up to 100 tasks that must end first.
                 queue: Another queue for the task.
                 priority: From -1,000 to 1,000. Higher priorities start first.
@@ -126,9 +126,8 @@ class Task(Generic[P, R]):
         options.check_request(models.TaskSpec, where, brief={}, **task._fields)
         if declared.limit and task._fields["queue"] != declared.queue:
             raise ValueError(
-                f"{where}: `queue` cannot be changed, because the task's at_once and per_minute apply only "
-                f"in queue {declared.queue}. For a limit across "
-                "queues, use app.limit"
+                f"{where}: `queue` cannot be changed, because the task's limits (`at_once`, `per_minute`) "
+                f"are enforced only in queue {declared.queue}. For a limit across queues, use app.limit"
             )
         return task
 
@@ -137,8 +136,8 @@ class Task(Generic[P, R]):
 
         Args:
             *args: The function's arguments, without the context.
-            **kwargs: The function's keyword arguments. Options such as `priority` are also accepted if the
-                function has no parameter of that name, but only `Task.options` passes type checking.
+            **kwargs: The function's keyword arguments. Options such as `priority` also work here, unless the
+                function has such a parameter. Type checkers reject that form, so prefer `Task.options`.
 
         Returns:
             A handle for the new task, or for the existing one with the same `task_id` or unique key.
@@ -147,7 +146,7 @@ class Task(Generic[P, R]):
             InvalidValue: An argument does not match its annotation, or would be altered by storing it as
                 JSON.
             TypeError: An argument is missing or unknown.
-            IdempotencyConflict: The `task_id` belongs to a call of another function or with other arguments.
+            IdempotencyConflict: The `task_id` is taken by a task with a different function or arguments.
             TesseraError: The store rejected the task, for example because the arguments exceed 1 MiB.
         """
         return self._send_one(self._spec_of_call(args, kwargs))
@@ -165,7 +164,7 @@ class Task(Generic[P, R]):
         Raises:
             InvalidValue: An argument does not match its annotation, or would be altered by storing it as
                 JSON.
-            IdempotencyConflict: The `task_id` belongs to a call of another function or with other arguments.
+            IdempotencyConflict: The `task_id` is taken by a task with a different function or arguments.
         """
         return await asyncio.to_thread(self._send_one, self._spec_of_call(args, kwargs))
 
@@ -224,7 +223,7 @@ class Task(Generic[P, R]):
             The child's fields. A declared `unique` or `cancel_after` does not apply to a child.
 
         Raises:
-            InvalidValue: The arguments are not valid, or an option that children do not support was set with
+            InvalidValue: The arguments are not valid, or the task has one of these unsupported options from
                 `Task.options`: `delay`, `cancel_after`, `unique_key`, `unique_for` or `depends_on`.
         """
         if unsupported := [name for name in _NOT_FOR_CHILDREN if name in self._options]:
@@ -253,8 +252,9 @@ class Task(Generic[P, R]):
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
         """Return a `title` field that gives the sizes of list arguments, such as "index (docs: 120)".
 
-        Without a title, the store would name the task after one item of a list. Return an empty dict if there
-        is a string argument or no list argument.
+        By default, the store takes a title from text in the task's input, and one item of a list would be
+        misleading. Return an empty dict if no argument is a list, or if a string argument can serve as the
+        title.
         """
         sizes = [f"{name}: {len(value):,}" for name, value in brief.items() if isinstance(value, list)]
         if not sizes or any(isinstance(value, str) for value in brief.values()):
@@ -264,8 +264,8 @@ class Task(Generic[P, R]):
     def _enqueuer(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[str]:
         """Validate the arguments, and return a step function that enqueues the task.
 
-        Unless a `task_id` was given, it is derived from the step's idempotency key. Running the step again
-        therefore creates no duplicate.
+        The new task's id defaults to one derived from the step's idempotency key, so running the step again
+        creates no duplicate.
         """
         spec = self._spec_of_call(args, kwargs)
 

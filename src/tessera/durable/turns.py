@@ -2,9 +2,9 @@
 
 Otherwise a replay could pick a different winner of a race, or swap the results of two identical steps.
 
-Each result is recorded with its "turn", its place in the order of finishing. After a few iterations of the
-event loop, the waiting result with the lowest turn is delivered. Missing turns are skipped, because changed
-code may never ask for them and the replay would hang.
+Each result is recorded with its "turn", its place in the order of finishing. Results are delivered lowest
+turn first, with a few event loop iterations in between so that the receiving code can run. A turn that no
+step asks for is skipped, because waiting for it could hang a replay of changed code.
 
 Why: docs/decisions/durable.md
 """
@@ -22,9 +22,10 @@ Turn = tuple[int, int]  # the run in which an outcome arrived, and its rank in t
 
 
 class Turns:
-    """A priority queue that lets concurrent steps return one at a time, in their recorded order.
+    """Makes concurrent steps return one at a time, in the same order on every replay.
 
-    A step's place in that order is its "turn". A turn that no step is waiting for is skipped.
+    A step's "turn" is its place in the order in which the steps first finished. A turn that no step is
+    waiting for is skipped.
     """
 
     def __init__(self) -> None:
@@ -33,9 +34,10 @@ class Turns:
         self._releasing: asyncio.Task[None] | None = None
 
     async def wait(self, turn: Turn, request: asyncio.Future[Any] | None = None) -> None:
-        """Block until the waiting steps with a lower `turn` have returned and `request` is done.
+        """Wait until it is this step's turn to return its result, and until `request` is done.
 
-        If `request` fails, raise its exception.
+        `turn` is the step's place in the order of results, lowest first. If `request` fails, raise its
+        exception.
         """
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         heapq.heappush(self._waiting, (turn, next(self._arrivals), released, request))
@@ -59,6 +61,6 @@ class Turns:
         self._releasing = None
 
     async def close(self) -> None:
-        """Wait until every queued step has been released and its store request has finished."""
+        """Block until all pending calls of `wait` have been served."""
         if self._releasing is not None:
             await self._releasing

@@ -1,4 +1,4 @@
-"""The running step's idempotency key, and the LLM tokens and cost that it reports."""
+"""Track the step that is currently running: its idempotency key and its LLM usage."""
 
 from __future__ import annotations
 
@@ -66,8 +66,8 @@ running_step: ContextVar[RunningStep | None] = ContextVar("tessera_running_step"
 def idempotency_key() -> str:
     """Return a key that identifies the running step, to pass to an API that deduplicates requests.
 
-    A step that is interrupted midway runs again. The key is then the same, also after a retry or a requeue.
-    It is different for every other step and task, and after a requeue from scratch.
+    A step that is interrupted runs again with the same key, even after a retry or a requeue. Every other step
+    has a different key. Only a requeue with `from_scratch` gives a step a new key.
 
     Returns:
         32 hexadecimal digits.
@@ -76,5 +76,8 @@ def idempotency_key() -> str:
         RuntimeError: No step is running.
     """
     if (step := running_step.get()) is None:
-        raise RuntimeError("only a step has an idempotency key; read it in the function that the step runs")
+        raise RuntimeError(
+            "no step is running, and only a step has an idempotency key; read it inside the function "
+            "that you pass to context.step"
+        )
     return step.idempotency_key

@@ -53,8 +53,8 @@ def to_json(value: object, hint: Any = Any) -> Any:
 
     Args:
         value: The value.
-        hint: The value's type. With `Any`, the type is inferred from the value, and `from_json` needs that
-            inferred type, which is `resolve(describe(value))`.
+        hint: The value's type. With `Any`, the type is inferred from the value. `from_json` must be given
+            the same type, so save `describe(value)` too in that case.
 
     Raises:
         InvalidValue: The value does not match the type, or would be altered by the conversion.
@@ -164,8 +164,8 @@ def _compare(value: Any, copy: Any) -> None:
     if _family(value) is not _family(copy):
         raise InvalidValue(
             f"{type(value).__name__} would come back as {type(copy).__name__} after being stored as JSON. "
-            "Annotate it with its exact "
-            "type, and give similar classes in a union a Literal field that distinguishes them"
+            "Annotate it with its exact type. In a union of similar classes, give each class a Literal "
+            "field with its own value"
         )
     if (members := _members(value)) is None:
         # Equal times can have different offsets, and NaN is a decimal that does not equal itself.
@@ -180,8 +180,8 @@ def _compare(value: Any, copy: Any) -> None:
         try:
             if step not in copied or step not in members:
                 raise InvalidValue(
-                    "would be lost or renamed when stored as JSON. Declare this field in "
-                    "its class, or annotate the dict's key type, as in dict[int, str]"
+                    "would be lost or renamed when stored as JSON. If it is an attribute, declare it in "
+                    "its class. If it is a dict key, annotate the key type, as in dict[int, str]"
                 )
             _compare(members[step], copied[step])
         except InvalidValue as error:
@@ -198,9 +198,9 @@ def _equals(value: Any, copy: Any) -> bool:
 
 
 def _family(value: object) -> type:
-    """Return the class by which a value is compared with its copy after a JSON round trip.
+    """Return a value's class, mapping interchangeable classes to one, such as `tuple` to `list`.
 
-    Interchangeable classes give the same result: for example, `list` for both lists and tuples.
+    A value and its copy from a JSON round trip must give the same class.
     """
     kind = type(value)
     if kind in _SEQUENCES:

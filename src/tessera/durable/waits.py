@@ -1,8 +1,8 @@
 """Waits: the sleeps, approvals and child tasks for which a task function can pause.
 
-A wait that has not finished ends the lease, so that the worker is free for other tasks. The task is then
-split (to wait for children), parked (to wait for input) or released with a delay (to sleep). The task
-function is replayed when the task is claimed again.
+When a task has to wait, its worker gives up the lease and is free for other tasks. The task is then split (to
+wait for children), parked (to wait for input) or released with a delay (to sleep). The task function is
+replayed when the task is claimed again.
 """
 
 from __future__ import annotations
@@ -81,9 +81,9 @@ class Waits:
         self._children: asyncio.Task[dict[str, models.ChildResult]] | None = None
 
     def identify(self, name: str, *inputs: str) -> Call:
-        """Assign the journal key under which a sleep, approval or wait for children is recorded.
+        """Return the `Call` by which a replay recognises a sleep, an approval or a call of child tasks.
 
-        Keys depend on the order of calls, so call this before any `await` lets concurrent code run.
+        The result depends on the order of calls, so call this immediately, without awaiting first.
         """
         self._execution.check()
         with self._execution.interrupting():
@@ -109,15 +109,16 @@ class Waits:
         return fields.get("output")
 
     def _end(self, call: Call) -> None:
-        """Mark the step exceptions that the task function caught before this wait as handled.
+        """Make earlier, caught step failures permanent, now that the wait `call` is over.
 
-        The wait's result may depend on the path taken after those exceptions, so replays must raise them too.
+        The task function reached `call` by catching those exceptions. A replay must raise them again to
+        arrive at the same place.
         """
         failures = self._execution.failures
         self._execution.deferred += failures.handled(failures.before(call))
 
     async def take_turn(self, call: Call) -> None:
-        """Delay the return of a finished wait, so that concurrent calls finish in their original order.
+        """Hold back the result of `call`, so that concurrent calls return in their original order.
 
         The first run records the order, and replays follow it.
         """
@@ -130,9 +131,10 @@ class Waits:
             await execution.take_turn(detail)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return journal entries that discard the approval timeouts contained in `error`.
+        """Return the entries to save if an uncaught `ApprovalTimeout` has failed the task.
 
-        If the task is later requeued, it then asks its question again instead of replaying the timeout.
+        They mark the timeout as void, so that a requeued task asks its question again instead of replaying
+        the timeout. `error` may be an exception group.
         """
         parks = [park for timeout, park in self._timeouts.items() if timeout in leaves(error)]
         return [{"key": f"{_EXPIRED}{park}", "name": "retry", "kind": "internal"} for park in parks]
@@ -147,8 +149,8 @@ class Waits:
     async def approval(self, call: Call, text: str, hint: Any, timeout: float | None, since_run: int) -> Any:
         """Return an approval's answer, an `ApprovalTimeout`, or the `Question` that must still be asked.
 
-        Answers to questions asked before run number `since_run` are ignored. A step has produced a new result
-        since then, so those answers may be about outdated data.
+        `since_run` is the number of the latest run of the task function that produced a step result. Answers
+        to questions from earlier runs are ignored, because they may be about outdated data.
         """
         await self._begin(call, "internal")
         new_deadline_us = None if timeout is None else self._execution.now_us() + round(timeout * SECOND_US)
@@ -177,10 +179,9 @@ class Waits:
 
     @cached_property
     def _parks(self) -> dict[str, list[tuple[dict[str, Any], Any]]]:
-        """The times that the task waited for each approval, with the answers, by approval key.
+        """Map each approval's key to its `(question details, answer)` pairs, oldest first.
 
-        Each list is oldest first. A wait is numbered and written to the journal before the task parks (waits
-        for input). If a crash comes in between, a later entry with the same number replaces it.
+        An approval can be asked more than once, for example after an invalid answer.
         """
         entries = self._execution.journal.recorded.values()
         parks = {entry.output["park"]: entry.output for entry in entries if entry.key.startswith(_PARK)}
@@ -191,7 +192,7 @@ class Waits:
         return by_key
 
     def name_children(self, task: Task[..., Any], children: list[dict[str, Any]]) -> tuple[Call, list[str]]:
-        """Assign journal keys to a wait for child tasks. Return its `Call` and a key for each child."""
+        """Return the `Call` that identifies a batch of child tasks on replay, and a key for each child."""
         briefs = [values.fingerprint(child["brief"])[0] for child in children]
         call = self.identify(task.name, digest(*briefs))
         return call, [self._execution.replay.unique_key("child", task.name, brief) for brief in briefs]
@@ -199,7 +200,10 @@ class Waits:
     async def children(
         self, call: Call, task: Task[..., Any], children: list[dict[str, Any]], keys: list[str]
     ) -> list[Any] | Children:
-        """Return each child's result or `TaskFailed`, or a pending `Children` until all have ended."""
+        """Return the child tasks' results, with a `TaskFailed` in place of each failure.
+
+        If some children have not ended yet, return a `Children` object to wait on instead.
+        """
         await self._begin(call, "internal")
         if self._children is None:
             self._children = asyncio.create_task(self._read_children())

@@ -1,4 +1,4 @@
-"""Find out in advance if a store's API key allows administration."""
+"""Check whether a store's API key has admin permission."""
 
 from __future__ import annotations
 

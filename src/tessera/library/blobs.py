@@ -27,9 +27,8 @@ class BlobMethods:
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: Mark the blob as the content of an object (a versioned file in a bucket). Retention
-                then removes the blob together
-                with the last object version that uses it. Used when importing an export.
+            for_object: Used by imports. Marks the blob as the content of a file in a bucket, so that
+                it is deleted together with the last file version that uses it.
 
         Returns:
             The SHA-256 in hex, which identifies the blob.

@@ -62,14 +62,14 @@ class ExportMethods:
         Args:
             entries: Up to 1,000 entries, in export order.
             finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
-                that call while the response's `left` is True.
+                that call while the response's `left` field is True, which means that work remains.
             queues: The queues that `finish` applies to. Defaults to all.
-            conflicts: The `conflicts` returned by earlier calls: names that the store already uses for
-                different data. Entries that belong to these names are skipped.
+            conflicts: Pass on the `conflicts` from earlier responses. They identify items that already
+                exist here with different data, and whose remaining entries must be skipped.
 
         Returns:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
-            `passed_over` gives the reason for each skipped entry.
+            `passed_over` gives the reason for each entry that could not be imported.
         """
         optional = {} if queues is None else {"queues": list(queues)}  # an older service rejects these fields
         if conflicting := list(conflicts):

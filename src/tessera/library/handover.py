@@ -1,4 +1,4 @@
-"""`Tessera` methods for the information that workers and people share about tasks."""
+"""`Tessera` methods for notes, questions, worker instructions and task summaries."""
 
 from __future__ import annotations
 
@@ -116,7 +116,8 @@ class HandoverMethods:
     ) -> models.Question:
         """Ask a person or another agent about a leased task, without giving up the lease.
 
-        Poll `question` for the answer. To stop working until the answer arrives, use `park` instead.
+        Poll `store.question(question_id)` for the answer. To stop working until the answer arrives, use
+        `park` instead.
 
         Args:
             task_id: The leased task's id.

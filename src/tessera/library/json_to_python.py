@@ -37,8 +37,7 @@ def with_values(response: Any) -> Any:
 def _nested(model: type) -> tuple[str, ...]:
     """Return the names of a response struct's fields that may contain JSON documents.
 
-    This compares type annotations as strings. Evaluating them would take longer than a CLI command's whole
-    request.
+    Type annotations are compared as strings, because evaluating them would noticeably slow down CLI commands.
     """
     if not issubclass(model, models.Model):
         return ()

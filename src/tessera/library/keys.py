@@ -28,9 +28,9 @@ class KeyMethods:
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
-                    (claiming a workspace's tasks with `claim_next` or `claim_task`). Default: none.
+                    (claiming one tenant's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
-                workspace_id: The workspace of a key with the "agent:runtime" scope.
+                workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
                 approval: An approval from `issue_approval`. Required if `effect_classes` includes "public"
                     (side effects that are visible to the outside world).
 
@@ -50,7 +50,8 @@ class KeyMethods:
     def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
         """Approve the creation of one API key that permits "public" side effects, such as publishing.
 
-        The approval is valid for one hour, for a single use, and only for exactly these permissions.
+        This is a separate step so that an admin key alone cannot grant such access. The approval is valid for
+        one hour, for a single use, and only for exactly these permissions.
 
         Args:
             **grant: The permissions of the key, as they will be passed to `issue_key`.
@@ -59,9 +60,9 @@ class KeyMethods:
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
-                    (claiming a workspace's tasks with `claim_next` or `claim_task`). Default: none.
+                    (claiming one tenant's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
-                workspace_id: The workspace of a key with the "agent:runtime" scope.
+                workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
 
         Returns:
             The `approval` to pass to `issue_key`, and its expiry time.

@@ -72,10 +72,9 @@ class LimitMethods:
     ) -> models.SharedLimit:
         """Set a concurrency or rate limit on a resource, such as a provider's account, in all queues.
 
-        Pausing the resource in one queue (see `pause_starts`) then pauses it in all queues. The limit also
-        covers queues that are defined later. Existing leases continue, and count towards it. Limits of single
-        queues apply as well. This replaces any earlier shared limit with the same name. Requires admin
-        permission for all queues.
+        The limit covers current and future queues, in addition to any limits of their own. Running tasks
+        continue and count towards it. It replaces any earlier shared limit on `resource`. Once a resource has
+        a shared limit, `pause_starts` pauses it in all queues. Requires admin permission for all queues.
 
         Args:
             resource: The resource that tasks name in `uses`. A pattern such as "account:*" gives each
@@ -108,12 +107,13 @@ class LimitMethods:
     def shared_limits(
         self, resource: str | None = None, *, limit: int = 100, after: str | None = None
     ) -> models.SharedLimits:
-        """Get the limits that apply across all queues.
+        """Get the concurrency and rate limits that apply across all queues.
+
+        Requires admin permission for all queues, unless `resource` is given.
 
         Args:
-            resource: Return only the limit that applies to this name or pattern, and omit current usage. Any
-                API key can do this. The whole list requires admin permission for all queues.
-            limit: The maximum number of resources per page, up to 1,000.
+            resource: Look up only this resource name or pattern, without its current usage.
+            limit: The page size, up to 1,000 resources.
             after: The `next` cursor of the previous page.
 
         Returns:

@@ -45,18 +45,20 @@ class LiteMethods:
         lease_seconds: int | UnsetType | None = UNSET,
         accounts: Iterable[str] | UnsetType = UNSET,
     ) -> models.Role:
-        """Create a role in a workspace, or update the given settings. Requires admin permission.
+        """Create or update a role: a group of agents that compete for the same tasks in a workspace.
+
+        The agents post their claims to the role's topic, an ordered log that decides who gets each task.
+        Requires admin permission.
 
         Args:
-            workspace_id: The workspace's id.
+            workspace_id: The id of the workspace (tenant).
             role_id: An id that starts with "role_".
             name: The display name.
-            topic_id: The topic (an ordered message log) to which agents in this role post claims. Defaults to
-                a new topic in the store's
-                own log. A role's topic cannot be changed later.
+            topic_id: The role's topic, which cannot be changed later. Defaults to a new topic in the
+                store's built-in log.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: The ids of the Hedera accounts whose claims count. Messages that other accounts post to
-                the topic are ignored.
+            accounts: For a topic on the Hedera public ledger, the accounts that may post claims. Messages
+                from other accounts are ignored.
 
         Returns:
             The role.
@@ -195,7 +197,7 @@ class LiteMethods:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Try to claim a specific task in a workspace.
+        """Try to claim a specific task for one of the agents of a workspace (tenant).
 
         The claim is published to an ordered log. If several agents claim the same task, the order of their
         messages in the log decides who gets it.
@@ -204,7 +206,7 @@ class LiteMethods:
             task_id: The task's id.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The roles in which the agent acts. Defaults to all of the agent's roles.
+            role_ids: The agent's roles to claim with (each task requires one). Defaults to all of them.
             lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
                 setting if the role has none.
 
@@ -270,7 +272,8 @@ class LiteMethods:
     ) -> models.Claims:
         """List one page of the claims made with `claim_next` or `claim_task`, oldest first.
 
-        Both successful and unsuccessful claims are listed.
+        Agents compete for a task by posting claims to an ordered log (a topic), which decides the winner.
+        Both winning and losing claims are listed.
 
         Args:
             workspace_id: Only claims in this workspace.
@@ -300,9 +303,10 @@ class LiteMethods:
     def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of a role's claim log (its topic).
+        """Read one page of the ordered log to which a role's agents post their claims on tasks.
 
-        The messages have the format that a Hedera mirror node (the network's read API) returns.
+        A role is a group of agents, and its log is called a topic. Messages use the format of the Hedera
+        public ledger's read API.
 
         Args:
             role_id: The role's id.
@@ -321,7 +325,7 @@ class LiteMethods:
         )
 
     def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret that hides a workspace's ids from people who read the claim log.
+        """Get the secret with which a workspace's ids are hashed in the public log of task claims.
 
         Args:
             workspace_id: The workspace's id.
@@ -343,8 +347,8 @@ class LiteMethods:
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            How many claims are now `claimed` (won), `missed` (lost) or `void` (abandoned). `verified` counts
-            the claims whose proof was confirmed against the ordered log.
+            How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
+            abandoned (`void`). `verified` counts those confirmed against the log that orders all claims.
         """
         return self._call("recover_claims")
 

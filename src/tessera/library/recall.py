@@ -10,7 +10,7 @@ from tessera.core.errors import InvalidRequest
 
 
 class RecallMethods:
-    """The methods of `Tessera` that search stored knowledge. A "noun" is a searchable record or object."""
+    """The methods of `Tessera` that search stored records, files and saved procedures."""
 
     _call: Callable[..., Any]
 
@@ -19,7 +19,7 @@ class RecallMethods:
     def search_nouns(
         self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10
     ) -> list[models.NounScent]:
-        """Search the text of records and objects ("nouns"), in any language.
+        """Run a full-text search over stored JSON records and files (together called "nouns").
 
         Args:
             query: The words to search for. Search operators are not supported.
@@ -28,7 +28,7 @@ class RecallMethods:
             limit: The maximum number of matches, up to 100.
 
         Returns:
-            The matches, best first. Each has a `ref` and a summary of at most 150 tokens.
+            The matches, best first. Each has a summary of at most 150 tokens, and a `ref` for `read_noun`.
 
         Raises:
             NotFound: The bucket does not exist.
@@ -37,11 +37,11 @@ class RecallMethods:
         return found.nouns
 
     def noun(self, ref: str, *, home: str | None = None) -> models.Noun:
-        """Get the metadata of a record or object found by `search_nouns`.
+        """Get the metadata of a "noun": a stored JSON record or file, as found by `search_nouns`.
 
         Args:
             ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
-            home: "store" or "bucket". Needed only if a store and a bucket have the same name.
+            home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
 
         Returns:
             The title, size, content type and latest versions, without the text.
@@ -60,14 +60,14 @@ class RecallMethods:
         version: int | None = None,
         home: str | None = None,
     ) -> models.NounText:
-        """Read a byte range of the text of a record or object.
+        """Read a byte range of the text of a "noun": a stored JSON record or file.
 
         Args:
             ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
             first: The byte offset to start at.
             length: The maximum number of bytes, up to 65,536.
             version: The version to read. Defaults to the latest.
-            home: "store" or "bucket". Needed only if a store and a bucket have the same name.
+            home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
 
         Returns:
             The `text`, and the `next` offset to pass as `first`, which is None at the end.
@@ -88,7 +88,7 @@ class RecallMethods:
             limit: The maximum number of results, up to 100.
 
         Returns:
-            Records from the store `tessera.reflexes` in `matches`, and similar dead tasks in `warnings`, most
+            The relevant saved procedures in `matches`, and similar dead tasks in `warnings`, most
             similar first.
         """
         return self._call("match_reflex", query=query, limit=limit)

@@ -9,10 +9,10 @@ from tessera.queue.models import Lease, Receipt
 
 
 class ReceiptsAndLeases(Struct, frozen=True):
-    """The receipt or error for each submit, in the order given, and the new leases.
+    """The result of `submit_and_claim`: a receipt or error for each submit, and the new leases.
 
-    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. A value of 0 means that the claim
-    failed or was skipped, so call `claim_batch` immediately to get the tasks or the error.
+    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. A delay of 0 means that claiming new
+    tasks failed or was skipped. `claim_batch` then returns the tasks or raises the error.
     """
 
     results: list[Receipt | TesseraError]

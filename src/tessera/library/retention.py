@@ -31,7 +31,7 @@ class RetentionMethods:
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
-            InvalidState: The queue belongs to a workspace. A workspace's tasks are always kept.
+            InvalidState: The queue belongs to a workspace (tenant), whose tasks are always kept.
         """
         return self._call("set_retention", what=what, name=name, days=days)
 
@@ -39,9 +39,9 @@ class RetentionMethods:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            The retention periods (`terms` and `transcript_terms`), and how many items were removed under
-            each. The receipts of removed tasks are kept in a Merkle tree, and the response includes that
-            tree's signed root hash.
+            The retention periods, each with the number of items removed so far. Those for transcripts are
+            in `transcript_terms`, and all others are in `terms`. A signed Merkle root hash is included, as
+            proof of the results that removed tasks had submitted.
         """
         return self._call("retention")
 
@@ -63,7 +63,7 @@ class RetentionMethods:
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
-            InvalidState: The queue belongs to a workspace. A workspace's tasks are always kept.
+            InvalidState: The queue belongs to a workspace (tenant), whose tasks are always kept.
         """
         return self._call("expired", what=what, name=name, days=days)
 

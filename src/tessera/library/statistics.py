@@ -37,7 +37,7 @@ class StatisticsMethods:
             since: The start of the period (RFC 3339). Default: an hour before `until`.
             until: The end of the period (RFC 3339). Default: now. The period is widened to whole buckets.
             bucket_seconds: The length of a bucket, in whole minutes. It must be whole hours if the period
-                starts over 26 hours ago, and a day if over 35 days ago. Default: suits the period.
+                starts over 26 hours ago, and a day if it starts over 35 days ago. Default: automatic.
             by: Return a series for each "queue", "worker" or "model".
             queue: Only this queue.
             worker: Only this worker.
@@ -48,8 +48,8 @@ class StatisticsMethods:
             totals_only: Omit the values of each bucket.
 
         Returns:
-            The `total` and each of the `series`. `complete` is False while history is still being counted.
-            A service does that in the background. Without one, call `update_statistics`.
+            The `total` and each of the `series`. `complete` is False if some events are not included yet.
+            A running service catches up by itself. Otherwise, call `update_statistics`.
 
         Raises:
             InvalidRequest: The period is empty, too long ago, or has too many buckets.
@@ -75,7 +75,7 @@ class StatisticsMethods:
         A running service does this automatically.
 
         Returns:
-            The number `counted`, and whether there are `more`.
+            The number of items added (`counted`). If `more` is True, call this again.
 
         Raises:
             InvalidRequest: The store was opened over HTTP.

@@ -25,7 +25,8 @@ class StepMethods:
     ) -> models.StepsRecorded:
         """Record the results of steps, so that a later attempt can replay them.
 
-        The first write of a key wins. A step with tokens or a cost also counts in `costs`, once.
+        If a step's key is already recorded, the new data is ignored. A step's tokens and cost are included in
+        the store's cost reports.
 
         Args:
             task_id: The leased task's id.
@@ -37,7 +38,7 @@ class StepMethods:
                 and `cost_usd`.
 
         Returns:
-            In `existing`, the keys that were already recorded. Their earlier steps are kept.
+            A response whose `existing` field lists the keys that were already recorded.
 
         Raises:
             NotFound: The task does not exist.
@@ -60,13 +61,15 @@ class StepMethods:
 
         Raises:
             NotFound: The task does not exist.
-            Forbidden: The key belongs to a workspace and does not hold the task's lease.
+            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: A stored step is corrupt.
         """
         return self._call("steps", task_id=task_id, after=after, limit=limit)
 
     def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
-        """Store part of a step's output. It is deleted after an hour, unless a recorded step refers to it.
+        """Upload one chunk of a step's output that is too large to pass to `record_steps` directly.
+
+        The chunk is deleted after an hour, unless a recorded step refers to it.
 
         Args:
             task_id: The leased task's id.
@@ -74,7 +77,7 @@ class StepMethods:
             data: Up to 16 MiB.
 
         Returns:
-            The SHA-256 in hex, for a step's `blobs`.
+            The chunk's SHA-256 in hex. List it in the step's `blobs` field when calling `record_steps`.
 
         Raises:
             NotFound: The task does not exist.
@@ -95,7 +98,7 @@ class StepMethods:
 
         Raises:
             NotFound: The task does not exist, or does not have the blob.
-            Forbidden: The key belongs to a workspace and does not hold the task's lease.
+            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: The stored bytes are corrupt.
         """
         return _joined(self._call_raw("step_blob", task_id=task_id, sha256=sha256))

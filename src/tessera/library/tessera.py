@@ -43,7 +43,7 @@ from tessera.queue import stored_results
 
 
 class Door(Protocol):
-    """The transport that runs operations: a store in this process, or a connection to a service."""
+    """The transport through which `Tessera` reaches a store, either directly or via a service."""
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation.
@@ -254,8 +254,8 @@ class Tessera(
     def enqueue(self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[TaskFields]) -> str:
         """Add a task to a queue.
 
-        `queue`, `kind` and `brief` are required. To make the call idempotent, pass a `task_id` or a
-        `unique_key`.
+        `queue`, `kind` and `brief` (the input) are required. To make the call idempotent, pass a `task_id` or
+        a `unique_key`.
 
         Args:
             spec: The same fields as a dict. Keyword arguments take precedence.
@@ -366,7 +366,7 @@ class Tessera(
     def child_results(self, task_id: str, after: int = 0, limit: int = 1000) -> models.ChildResults:
         """List one page of a task's children with their outputs, in order of creation.
 
-        A requeued child is represented by its latest successor. A page may have fewer than `limit` children
+        For a requeued child, the task that replaced it is listed. A page may have fewer than `limit` children
         if their outputs are large.
 
         Args:
@@ -375,8 +375,8 @@ class Tessera(
             limit: The maximum number of children per page, up to 1,000.
 
         Returns:
-            The `children`, the `cursor`, and whether there are `more`. A finished child that has no output
-            has an `error`, even if it is done.
+            The `children`, the next `cursor`, and a `more` flag. A child has an `error` if it failed or was
+            cancelled, or if its output is corrupt or was removed by retention.
 
         Raises:
             NotFound: The task does not exist.
@@ -524,7 +524,7 @@ class Tessera(
         and end it with `submit`, `split`, `park` or `release`. `Worker` does all of this for you.
 
         Args:
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
             effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
@@ -570,7 +570,7 @@ class Tessera(
         """Lease the next ready task or, if there is none, return when to try again.
 
         Args:
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
             effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
@@ -612,7 +612,7 @@ class Tessera(
         """Lease several ready tasks in one request.
 
         Args:
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
@@ -656,7 +656,7 @@ class Tessera(
         """Lease several ready tasks or, if there are none, return when to try again.
 
         Args:
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
@@ -697,8 +697,8 @@ class Tessera(
     ) -> models.Lease:
         """Extend a lease and optionally report progress.
 
-        Call this at least every `lease.heartbeat_seconds`. A lease cannot be extended past its hard deadline,
-        which is set by the queue's `lease_seconds`.
+        Call this at least every `lease.heartbeat_seconds`. Unless you pass `renew`, the lease still ends at
+        its hard deadline, which is set by the queue's `lease_seconds`.
 
         Args:
             task_id: The leased task's id.
@@ -818,7 +818,7 @@ class Tessera(
 
         Args:
             submits: One dict per result, with the arguments of `submit`.
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the leases and the event log.
             limit: The maximum number of tasks to lease, from 1 to 100.
             kinds: Claim only tasks of these kinds.
@@ -959,13 +959,13 @@ class Tessera(
     def read_lease(
         self, task_id: str, fencing_token: int, part: str, first: int = 0, length: int = 4096
     ) -> models.LeaseText:
-        """Read part of an active lease's data, such as the task's input, in chunks of JSON text.
+        """Read one field of an active lease as JSON text, a chunk at a time.
 
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
-            part: "brief", "children", "dependencies", "inputs", "instructions", "notes", "questions" or
-                "checkpoint".
+            part: "brief" (the task's input), "inputs" (the values that it was resumed with), "children",
+                "dependencies", "instructions", "notes", "questions" or "checkpoint".
             first: The byte offset to start at.
             length: The maximum number of bytes, up to 65,536.
 
@@ -1059,7 +1059,8 @@ class Tessera(
     ) -> models.Job:
         """Record the status, usage or cost of an LLM call (a "job"). Omitted values are unchanged.
 
-        If a job is marked as cancelled while its lease is still active, the attempt at the task fails.
+        Each job belongs to one attempt at a task. Marking the job as cancelled fails that attempt, if it is
+        still running.
 
         Args:
             job_id: The id given to `register_job`.

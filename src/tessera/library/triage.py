@@ -126,7 +126,7 @@ class TriageMethods:
         Returns:
             A summary with the `change_id`. `requeued` maps each old task id to its successor's id.
             `passed_over` gives the reason for each skipped task. `warnings` reports tasks that are still
-            missing another task's result.
+            missing the result of a child or dependency.
         """
         from tessera.triage.bulk_requeue import BulkRequeue  # imported lazily: few programs need it
 
@@ -221,7 +221,7 @@ class TriageMethods:
             queue: The queue to move the tasks to.
             delay_seconds: Seconds from now until the tasks can be claimed. 0 removes the delay.
             cancel_after_seconds: Seconds from now until the tasks are cancelled. 0 means never.
-            undo: Instead of editing, revert the edits of the change with this id.
+            undo: Used by `undo_change`: the id of a bulk change whose edits are reverted.
             change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
                 calls.
 
@@ -285,7 +285,7 @@ class TriageMethods:
 
         - A requeue is undone by cancelling the new tasks, except those that a worker has already claimed.
         - A cancellation is undone by requeuing the tasks.
-        - Dismissed tasks appear in `failures` again, and edited tasks get their old values back.
+        - Tasks hidden by `dismiss_tasks` appear in `failures` again. Edits are reverted.
 
         The undo uses several transactions.
 

@@ -28,7 +28,7 @@ class Keeper(Protocol):
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> models.TopicsVerified:
-        """Replay each topic (ordered log of claims), and check that the stored winners agree with it."""
+        """Check that each task went to the agent whose claim won in the ordered log (topic)."""
 
     def new_epoch(self) -> models.Epoch:
         """Invalidate all outstanding leases and fencing tokens."""
@@ -145,7 +145,7 @@ class MaintenanceMethods:
 
         Returns:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
-            The import is complete only if `passed_over` (the skipped entries) is empty.
+            `passed_over` gives the reason for each entry that could not be imported, and should be empty.
         """
         from tessera.upkeep.import_lines import imported
 
@@ -162,7 +162,7 @@ class MaintenanceMethods:
         Raises:
             InvalidRequest: The store is a remote service, or it uses its built-in log instead of Hedera. The
                 built-in log creates topics automatically.
-            ScopeDenied: The store was opened with an API key.
+            ScopeDenied: The store was opened with an API key. Even an admin key cannot do this.
         """
         return self._keeper().make_topic().topic_id
 
@@ -173,18 +173,16 @@ class MaintenanceMethods:
         mirror: str | None = None,
         tell: ProgressCallback = ignore_progress,
     ) -> models.TopicsVerified:
-        """Check that the stored lite claims agree with the claim log.
+        """Audit `claim_next` and `claim_task`: check that each task went to the right agent.
 
-        Each lite claim is a message in a log (a topic), and the order of the messages decides who gets a
-        task. This method replays the log, recomputes its hashes and works out the winners again.
+        These claims are messages in an ordered log (a topic), whose order decides who gets a task. This
+        replays the log, recomputes its hashes and compares the outcome with the store.
 
         Args:
             topic_id: Check only this topic.
-            mirror: The URL of a Hedera mirror node (read API) to read the log from. Defaults to the store's
-                configured
-                log.
-            tell: A progress callback, called as `tell(topic, done, total)`. `done` and `total` count
-                messages.
+            mirror: For a log on the Hedera public ledger, the URL of the mirror node (read API) to use.
+                Defaults to the store's configured log.
+            tell: A progress callback, called as `tell(topic, messages_done, total)`.
 
         Returns:
             A report. Problems are listed in it rather than raised.

@@ -35,7 +35,7 @@ _body: ContextVar[Callable[[], Awaitable[object]]] = ContextVar("tessera_operati
 
 
 def task_context() -> TaskContext:
-    """Return the running task's context for async code, also in a synchronous task function."""
+    """Return the running task's async `TaskContext`, converting a synchronous one if necessary."""
     context = current_context()
     assert context is not None
     return context.asynchronous if isinstance(context, SyncTaskContext) else context
@@ -49,10 +49,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
         self._agent = agent_name
 
     def bind(self, operation: DurableOperation[Any, Any, Any]) -> BoundDurableOperation[Any, Any, Any]:
-        """Bind a Pydantic AI operation so that it runs as a step and records its LLM usage.
-
-        The operation's parameters are prepended to its cache key, which is how `execute` receives them.
-        """
+        """Wrap a Pydantic AI operation so that it runs as a step and records its LLM usage."""
 
         async def handler(parameters: Any) -> Any:
             result = await operation.handler(parameters)
@@ -105,9 +102,9 @@ class StepBackend(JournalCallableOperationBackend[None]):
         return recorded["result"]
 
     def _label(self, operation_id: DurableOperationId, name: str, parameters: Any) -> str:
-        """Return the step name for an operation, such as "support: model".
+        """Return an operation's step name, such as "AGENT: model" or "AGENT: tool TOOL".
 
-        Replay finds recorded steps by name, so changing this format would make existing tasks repeat calls.
+        A replay finds recorded steps by name, so changing this format would make existing tasks repeat calls.
         """
         match operation_id:
             case ModelRequestId(streaming=streaming):
@@ -119,12 +116,15 @@ class StepBackend(JournalCallableOperationBackend[None]):
 
 @dataclass(frozen=True)
 class _WithParameters(CacheIdentity[Any]):
-    """Prepends an operation's parameters to its cache key, so that `StepBackend.execute` can read them."""
+    """Adds an operation's parameters to the front of its Pydantic AI cache key.
+
+    `StepBackend.execute` needs the parameters, but Pydantic AI passes it only the cache key.
+    """
 
     wrapped: CacheIdentity[Any]
 
     def project(self, params: Any) -> tuple[object, ...]:
-        """Return the cache key: `params`, followed by the parts of the `wrapped` identity's key."""
+        """Return the operation's usual cache key with `params` inserted as the first item."""
         return (params, *self.wrapped.project(params))
 
 

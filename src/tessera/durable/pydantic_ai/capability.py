@@ -77,7 +77,7 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
 
     @property
     def in_durable_unit(self) -> bool:
-        """True inside a step, including one that the task function created itself."""
+        """True inside any step, whether the agent or the task's own code started it."""
         return running_step.get() is not None
 
     def get_durable_operation_backend(self) -> StepBackend:
@@ -93,18 +93,18 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         return conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
     def get_run_clock(self) -> None:
-        """Remember which asyncio task or thread started the agent run. Return None (the system clock).
+        """Record which asyncio task or thread started the agent run, for `wrap_run` to use.
 
-        `wrap_run` needs to know the caller, but runs in a separate asyncio task. This hook runs in the
-        caller's own task.
+        This Pydantic AI hook is borrowed for the purpose because it runs in the caller's asyncio task, and
+        `wrap_run` does not. It returns None, so the default clock is kept.
         """
         if self.in_durable_context:
             _caller.set(groups.calling_branch(task_context()))
 
     async def wrap_run(self, ctx: RunContext[AgentDepsT], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        """Run the agent in its own step group, identified by the prompt, history and `deps`.
+        """Run the agent, keeping its recorded steps apart from those of the task's other agent runs.
 
-        The group keeps a replay from confusing the steps of different agent runs.
+        A replay recognises the run by its prompt, message history and `deps`.
         """
         if not self.in_durable_context:
             return await handler()
@@ -126,7 +126,7 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
     async def handle_deferred_tool_calls(
         self, ctx: RunContext[AgentDepsT], *, requests: DeferredToolRequests
     ) -> DeferredToolResults | None:
-        """Ask a person about each tool call that requires approval and that no other capability decided."""
+        """Ask a person to approve each tool call that still needs approval, and wait for the answers."""
         if not self.in_durable_context or self.in_durable_unit:  # a step cannot wait
             return None
         context = task_context()

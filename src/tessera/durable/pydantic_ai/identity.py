@@ -46,11 +46,10 @@ def stable(value: Any) -> Any:
 
 
 def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
-    """Return a digest that distinguishes an operation from the others in the same agent run.
+    """Return the hash by which a replay recognises a model request or tool call in an agent run.
 
-    A model request or tool call is identified by its position in the run, not by its content. Dynamic
-    instructions and default arguments can change the content between replays, and that must not cause the
-    call to be repeated.
+    The hash covers the call's position in the run, not its content. The content can change between replays,
+    for example if the instructions include today's date, and that must not repeat the call.
     """
     identity: object
     match parameters:
@@ -66,7 +65,7 @@ def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
 def options_digest(request: ModelRequestParams) -> str:
     """Return a digest of a model request's model id, static instructions, settings and output type.
 
-    It tells apart agent runs with the same prompt and `deps`.
+    A replay compares this digest to check that a recorded response was made with the same options.
     """
     parameters, settings = request.model_request_parameters, request.model_settings or {}
     options = [

@@ -21,7 +21,7 @@ _OTHER_DIRECTORIES: Final = ("decisions", "docs", "milestones")
 
 
 def matches(document: Document) -> bool:
-    """Return True if the front matter has a task's id, title and status."""
+    """Return True if the file is a Backlog.md task, with an id, title and status in its front matter."""
     return _is_task(document.lines[: document.start])
 
 

@@ -56,7 +56,7 @@ def _why_skipped(item: Item) -> str | None:
 def _skip_ticked_sections(document: Document, found: dict[Entry, Item]) -> None:
     """Skip the items under a heading that is marked as finished, such as "Phase 1 ✅".
 
-    A check mark in the file's title is treated as decoration.
+    A check mark in the top-level heading is ignored.
     """
     reported: set[Section] = set()
     for entry, item in found.items():
@@ -76,6 +76,9 @@ def _is_note(item: Item) -> bool:
 
 
 def _prose(document: Document) -> list[int]:
-    """Return the indexes of the lines outside any list, except code and lines that end in a colon."""
+    """Return the indexes of the prose lines, which are those outside lists and code blocks.
+
+    A line that ends in a colon is treated as a label, and left out.
+    """
     lines = (line for section in document.sections for line in section.prose if line not in document.code)
     return [line for line in lines if not document.lines[line].rstrip("* ").endswith(":")]

@@ -14,8 +14,8 @@ NAME: Final = "checklist"
 def matches(document: Document) -> bool:
     """Return True if the file has at least one open or checked checkbox.
 
-    Returns False for a file with one task per line and no bullets, in which some lines start with `[x]`. That
-    is the `lines` format.
+    The exception is a plain text file with one task per line, where `[x]` only marks the finished lines. The
+    `lines` format handles those.
     """
     if all(entry.mark and not entry.marker for entry in document.boxes) and _has_plain_lines(document):
         return False

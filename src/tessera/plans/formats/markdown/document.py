@@ -84,7 +84,7 @@ class Document:
 
     @property
     def has_commented_list(self) -> bool:
-        """True if a comment contains a list item."""
+        """True if any HTML comment in the file contains a bullet."""
         return any(self.lines[line].lstrip().startswith(("- ", "* ")) for line in self.comments)
 
     def place(self, line: int) -> Place:

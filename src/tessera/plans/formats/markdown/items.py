@@ -20,7 +20,10 @@ _of_heading: Final = lru_cache(maxsize=64)(marks.of_heading)
 
 
 def of_boxes(document: Document, of_box: Callable[[str], str | None] = marks.of_box) -> dict[Entry, Item]:
-    """Return a plan item for each checkbox, and a group for each bullet with nested checkboxes."""
+    """Return a plan item for each checkbox, and for each plain bullet with checkboxes under it.
+
+    The plain bullets become groups: items that contain tasks but are not work themselves.
+    """
     chosen: set[Entry] = set()
     for box in document.boxes:
         entry: Entry | None = box
@@ -68,7 +71,7 @@ def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Ite
 
 
 def under_heading(item: Item) -> str | None:
-    """Return the reason to skip an item under a heading such as "Done" or "Deferred", or None."""
+    """Return a skip reason if `item` is under a heading such as "Done". Otherwise return None."""
     return next(filter(None, map(_of_heading, item.headings)), None)
 
 
@@ -106,9 +109,10 @@ def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | Non
 
 
 def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: bool = False) -> None:
-    """Report the bullets that are not tasks, with a warning if they may have been meant as tasks.
+    """Tell the user about the plain bullets that were ignored because they have no checkbox.
 
-    `has_notes` is True for formats that normally have sections of plain bullets.
+    If they outnumber the tasks, the note is a warning, unless `has_notes` says that the format normally has
+    such bullets. A bullet next to a checkbox always gets a warning.
     """
     top = [entry for entry in document.entries if entry.parent is None and (entry.text or entry.lines)]
     ignored = [entry for entry in top if entry not in chosen]

@@ -30,10 +30,10 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return a plan whose tasks run in order.
+    """Read a Kiro task list into a plan whose tasks run in order.
 
-    A parent with only a title becomes a group. Optional tasks, which have an asterisk after the checkbox, are
-    skipped.
+    A task with subtasks but no description only groups them, and is not work itself. Optional tasks, written
+    `[ ]*`, are skipped.
     """
     found = items.of_boxes(document, lambda mark: None if mark in _UNFINISHED else marks.of_box(mark))
     items.report_ignored(document, found, has_notes=True)

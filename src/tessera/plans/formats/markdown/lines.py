@@ -35,7 +35,10 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return an item for each line except headings and comments. Bullets are details of the line above."""
+    """Return a plan with one task for each line, except headings and comments.
+
+    A bullet below a line is not a task, but is added to that line's description.
+    """
     sections = {section.line: section for section in document.sections[1:]}
     bullets = {entry.line for entry in document.entries if entry.marker}
     boxes = {entry.line: entry for entry in document.boxes}
@@ -74,8 +77,8 @@ def read(document: Document) -> Plan:
 def _is_heading(document: Document, section: Section) -> bool:
     """Return True if a section's title is really a heading, and not a task followed by a separator.
 
-    Markdown reads any line above `---` as a heading. Here, the dashes must be about as long as the title. An
-    underlined heading is also noted in the document's remarks.
+    Markdown reads any line above `---` as a heading. Here, the dashes must be about as long as the title.
+    When an underlined heading is accepted, a note for the user is added to `document`.
     """
     if document.lines[section.line].lstrip(" >").startswith("#"):
         return True

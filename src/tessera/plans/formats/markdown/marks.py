@@ -41,14 +41,17 @@ def words(text: str) -> str:
 
 
 def of_box(mark: str) -> str | None:
-    """Return why an item with this character in its checkbox is skipped, or None if it is open."""
+    """Convert a checkbox's character to a reason to skip the item, such as `DONE` for "x".
+
+    Return None for an empty checkbox.
+    """
     if not mark:
         return None
     return DONE if mark[0] in "xXvV√" + _TICKS else DROPPED if mark == "-" else f"unknown checkbox [{mark}]"
 
 
 def is_struck(text: str) -> bool:
-    """Return True if a title is struck through, apart from a note after it."""
+    """Return True if a title is struck through, as in "~~Add login~~ (not needed)"."""
     return bool(_STRUCK.match(text))
 
 
@@ -58,7 +61,10 @@ def of_text(text: str) -> str | None:
 
 
 def of_heading(title: str) -> str | None:
-    """Return why the items below a heading such as "Done", "Out of scope" or "Deferred" are skipped."""
+    """Convert a heading such as "Done" or "Out of scope" to a reason to skip the items below it.
+
+    Return None for an ordinary heading.
+    """
     name = words(_ASIDE.sub("", title))
     if _DONE_HEADING.fullmatch(name):
         return DONE

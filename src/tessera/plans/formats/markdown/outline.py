@@ -90,7 +90,7 @@ class _Builder:
                 self.last = self.label = None
 
     def _is_title(self, span: range) -> bool:
-        """Return True if the lines in `span`, which Markdown parsed as a heading, are meant as one.
+        """Return True if the lines in `span` are really a heading, as Markdown has parsed them.
 
         If a checkbox or a multi-line paragraph is followed by `---`, the dashes are taken to be a separator
         and not an underline.
@@ -166,7 +166,7 @@ class _Builder:
             self.last = self.label = None
 
     def _literal(self, span: range, token: Token) -> None:
-        """Record a code block or a comment, and report the checkboxes that it hides."""
+        """Record a code block or HTML comment, and tell the user that checkboxes in it are ignored."""
         document, is_code = self.document, token.type == "fence"
         (document.code if is_code else document.comments).update(span)
         if is_code or self.open:

@@ -10,10 +10,10 @@ from tessera.plans.model import Item
 
 
 def following(document: Document, items: dict[Entry, Item]) -> dict[Entry | Section, list[int]]:
-    """Group the indexes of the lines that belong to no item.
+    """Group the lines that are not part of any task by the list entry that they follow.
 
-    A line's key is the closest top-level entry above it in its section. If there is no such entry, the key is
-    the section.
+    Return a map from each top-level entry to line indexes. Lines before a section's first entry are listed
+    under the section.
     """
     loose = {section: list(section.prose) for section in document.sections}
     top: dict[Section, list[Entry]] = defaultdict(list)
@@ -38,9 +38,9 @@ def attach(document: Document, item: Item, lines: list[int]) -> None:
 
 
 def attach_to_lone_items(document: Document, items: dict[Entry, Item]) -> None:
-    """Append the unindented text that follows a checkbox to that item's body.
+    """Append the unindented text below a standalone checkbox to that item's body.
 
-    Text that follows several consecutive checkboxes is not attached to any of them.
+    Text below a run of several checkboxes is left out.
     """
     below = following(document, items)
     top = [entry for entry in items if entry.parent is None]

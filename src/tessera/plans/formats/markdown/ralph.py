@@ -15,9 +15,9 @@ _PHASE: Final = re.compile(r"\W*+(?:phase|stage|milestone|sprint) \d", re.I)
 
 
 def matches(document: Document) -> bool:
-    """Return True for a checklist with "fix plan" in its file name or in a heading.
+    """Return True if the file looks like the Ralph agent loop's `fix_plan.md`.
 
-    A checklist with a "High Priority" heading also matches.
+    It must be a checklist with "fix plan" in its name or a heading, or with a "High Priority" heading.
     """
     names = [marks.words(name) for name in (document.file, *(section.title for section in document.sections))]
     return checklist.matches(document) and any(
@@ -49,9 +49,9 @@ def read(document: Document) -> Plan:
 def _order_phases(phases: dict[tuple[str, ...], list[Item]]) -> list[Item]:
     """Make the items of each phase wait for the previous phase to finish.
 
-    Returns one empty group per phase, which waits for the phase's items and marks its end. Items are not
-    nested under these groups, because a new parent would change how they are matched to tasks that were
-    already added.
+    Return the "End of PHASE" markers that were added. Each marker waits for its phase's items, and the next
+    phase waits for the marker. The markers are not the items' parents, because an item with a new parent
+    might not be recognised when the plan is added again.
     """
     ends: list[Item] = []
     for headings, members in phases.items():

@@ -1,4 +1,4 @@
-"""Ids at the start of a title, and dependencies written in words, such as "depends on T002-T004"."""
+"""Parse task ids such as "T012", and dependencies in words, such as "depends on T002-T004"."""
 
 from __future__ import annotations
 
@@ -73,8 +73,8 @@ def _is_between(item: Item, first: str, last: str) -> bool:
 def link(document: Document, items: Sequence[Item]) -> None:
     """Add the dependencies written in each item's text, such as "depends on T002".
 
-    An unknown id produces a warning. If it is in the title and looks like this file's other ids, it is kept
-    as a dependency, so that the plan is rejected later.
+    An unknown id is ignored with a warning. The exception is a likely typo: an id in a title that has the
+    same form as the file's real ids. That dependency is kept, so that validation rejects the plan.
     """
     index = Index(items)
     for item in items:

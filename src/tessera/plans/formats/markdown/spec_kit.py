@@ -98,9 +98,10 @@ def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Ite
 
 
 def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
-    """Make each phase wait for the earlier phases. Consecutive user stories stay independent.
+    """Make each phase wait for the earlier phases.
 
-    Returns a mapping from each user story's number to its phase.
+    Consecutive phases that implement different user stories run concurrently. Return a map from each story's
+    number to its phase.
     """
     stories: dict[str, Item] = {}
     shared: list[Item] = []  # the latest phase that is not a story
@@ -174,8 +175,8 @@ def _task_order(text: str, index: references.Index) -> list[tuple[Item, Item]]:
 def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
     """Make each task of a phase wait for the previous task or batch of parallel (`[P]`) tasks.
 
-    If a parallel batch follows a very large batch, its tasks wait for one empty group that depends on the
-    large batch. This keeps the number of dependencies linear. Returns the groups that were added.
+    If a parallel batch follows a very large batch, a placeholder item is put between the two, so that each
+    task needs only one dependency. Return the placeholders.
     """
     barriers: list[Item] = []
     before: list[Item] = []

@@ -1,4 +1,4 @@
-"""Plans written for agents: `- [ ] **Step 1: …**`, followed by unindented prose and code."""
+"""Read step-by-step plans, where each `- [ ] **Step 1: …**` is followed by prose and code."""
 
 from __future__ import annotations
 

@@ -76,7 +76,10 @@ def _comment(state: StateBlock, start: int, end: int, silent: bool) -> bool:
 
 
 def _quote(state: StateBlock, start: int, end: int, silent: bool) -> bool:
-    """Parse a quote with a bounded lookahead. The standard rule may scan the whole file for each quote."""
+    """Parse a `>` block quote, looking only a limited distance ahead.
+
+    The built-in rule of markdown-it may scan the whole file for each block quote.
+    """
     if not _starts_with(state, start, ">"):
         return False
     stop, lazy = start + 1, 0
@@ -87,7 +90,7 @@ def _quote(state: StateBlock, start: int, end: int, silent: bool) -> bool:
 
 
 def _without_tilde_underlines(lines: list[str]) -> list[str]:
-    """Turn `~~~~` below a title into a heading's underline. Markdown would start a code block there."""
+    """Replace a `~~~~` underline below a title with dashes, so that it does not open a code block."""
     result, is_in_code = list(lines), False
     for index, line in enumerate(lines):
         if not line.startswith("~~~"):

@@ -36,7 +36,7 @@ _ID: Final = re.compile(r"[*`]*+[A-Za-z#-]{0,8}\d[\w.-]{0,12}[*`]*+")
 def matches(document: Document) -> bool:
     """Return True if the file's tasks are in a Markdown table.
 
-    The table must have a status column or checkboxes, unless the file has no list.
+    If the file also has a list, the table counts only if it has a status column or checkboxes.
     """
     return any(_has_status(roles) or not document.entries for roles in map(_roles, document.tables) if roles)
 
@@ -91,7 +91,7 @@ def read(document: Document) -> Plan:
 
 
 def report_ignored(document: Document) -> None:
-    """Tell the user that each task table is ignored, because the file is read as a checklist."""
+    """Tell the user about tables that look like task lists but are ignored in favour of checkboxes."""
     for table in document.tables:
         if (roles := _roles(table)) and _has_status(roles):
             text = f"This table is ignored, because the file has checkboxes. To read it, use --format {NAME}."
@@ -157,7 +157,7 @@ def _legend(table: Table) -> dict[str, str]:
 def _is_reference(table: Table) -> bool:
     """Return True if the table is a legend or a version history, and not a list of tasks.
 
-    A table with a column such as "Task" or "Action item" never counts as either.
+    A table with a column such as "Task" or "Action item" always gives False.
     """
     names = {marks.words(name) for name in table.columns}
     heading = marks.words(table.section.title)
