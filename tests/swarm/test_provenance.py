@@ -142,7 +142,8 @@ def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None
         content = zlib.decompress(original)
         loose.chmod(0o600)
         loose.write_bytes(zlib.compress(content[:-1] + bytes([content[-1] ^ 1])))
-        assert problem(other.path) == f"the content of the {kind} {name_id} was changed"
+        expected = f"the content of the {kind} {name_id} was changed and no longer matches its hash"
+        assert problem(other.path) == expected
         loose.write_bytes(original)
 
     blob = git("rev-parse", "main:src/a.txt")

@@ -101,7 +101,7 @@ def test_the_agent_requests_changes_and_the_branch_cannot_steer_it(
     env = (reviewer.directory / "env").read_text()
     assert "secret-of-the-store" not in env
     assert project.env["TESSERA_STORE"] not in env
-    assert "`review` field does not match the id" in second
+    assert "`review` field is wrong" in second
     assert "does not end with a JSON object" in third
     assert "a.py:2:\n> +x = 1\n> +y = 42\nName this number." in swarm.prompts("one")[1]
     assert "Name this number." in fourth

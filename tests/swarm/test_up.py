@@ -299,7 +299,7 @@ def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: Wor
         ('program = "claude"\ncommand = "true"', "either `program` or `command`"),
         ('command = "true"\nlive = true', "needs a `program`"),
         ('program = "claude"\nallow = ["git"]', "must start with a kind of action"),
-        ('program = "claude"\n[landing]\nforce = true', "name the remote"),
+        ('program = "claude"\n[landing]\nforce = true', "`force` needs a remote"),
         ('program = "claude"\n[budgets.other]\nusd = 1', "no agents work on a queue of that name"),
     ],
 )

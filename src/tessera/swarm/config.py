@@ -63,15 +63,12 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         queue: A single queue, as a shorter form of `queues`.
         queues: The queues from which the agents take tasks. Default: `["tasks"]`.
         effect_classes: Take only tasks of these effect classes (allowed side effects). This routes tasks, and
-            does not stop an agent
-            from writing. Default: all.
+            does not stop an agent from writing. Default: all.
         prompt: Text to put before each task.
         allow: Actions to approve automatically when the sandbox is off. A rule has a kind (`execute`, `read`,
-            `edit`,
-            `fetch`, …, or `all`) and a pattern, as in `"execute make *"`.
+            `edit`, `fetch`, …, or `all`) and a pattern, as in `"execute make *"`.
         answer_wait_seconds: How long an agent keeps running after it asks for permission. It then stops until
-            the answer
-            arrives, and other tasks proceed.
+            the answer arrives, and other tasks proceed.
         mode: The program's permission mode, such as `acceptEdits`, `plan` or `read-only`.
         task_usd: The budget in dollars for all attempts at one task. In a sandbox, subtasks share this
             budget.
@@ -80,8 +77,7 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         model: The model to use, for opencode as `provider/model`. A `command` gets it as `TESSERA_MODEL`.
             Default: the program's choice.
         fallback: Other programs or models to try. Each retry of a task uses the next entry, and the last
-            entry repeats. Live
-            sessions have no fallback.
+            entry repeats. Live sessions have no fallback.
     """
 
     program: NonBlank | None = None
@@ -152,10 +148,9 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
         copy: Git-ignored files to copy from your checkout, in gitignore syntax. Patterns in a
             `.worktreeinclude` file are added. An ignored directory is searched only if a pattern names it.
         caches: Directories that persist and that all worktrees share concurrently. Maps a cache's name to a
-            path
-            in the worktree at which to create a symlink to the cache, or to `""` for no symlink. A cache
-            named `pip` has its
-            location in `TESSERA_CACHE_PIP`. Do not link `node_modules`, which `npm ci` empties.
+            path in the worktree at which to create a symlink to the cache, or to `""` for no symlink. A cache
+            named `pip` has its location in `TESSERA_CACHE_PIP`. Do not link `node_modules`, which `npm ci`
+            empties.
         ports: How many free, consecutive ports each worktree leases, as `TESSERA_PORT_0`, `TESSERA_PORT_1`,
             and so on.
         timeout_seconds: The time limit of setup, of teardown and of each commit hook.
@@ -255,7 +250,7 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if self.force and self.push is None:
-            raise ValueError('`force` needs a remote: name the remote, as in push = "origin"')
+            raise ValueError('`force` needs a remote: set push = "origin" under [landing]')
 
 
 class Review(Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,4 +1,8 @@
-"""`tessera open`: attach to a live session's terminal, or open a copy of a task's conversation."""
+"""`tessera open`: talk to an agent interactively.
+
+This attaches to an agent that runs in tmux. For any other task it opens a copy of the agent's conversation,
+so that the original is not disturbed.
+"""
 
 from __future__ import annotations
 
@@ -57,8 +61,8 @@ def root_of(directory: Path) -> Path | None:
 def open_session(store: Tessera, root: Path | None, name: str) -> None:
     """Attach this terminal to an agent until the user exits.
 
-    `name` is a live session (an interactive agent in tmux) or a task id. A task's conversation is opened as a
-    fork, because the original agent may still be running or may resume at any time.
+    `name` is a live session (an interactive agent in tmux) or a task id. For a task, a copy of its
+    conversation is opened, because the original agent may still be running or may resume at any time.
 
     Raises:
         NotFound: `name` is neither a live session nor a task that has a conversation in this repository.
@@ -69,14 +73,14 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
     if (live := _live_session(store, root, name)) is not None:
         code = _run(["tmux", "-u", "-N", "-S", live.socket, "attach-session"], root, os.environ)
         if code and not sys.stdin.isatty():  # in a terminal, it means that the session has exited
-            raise InvalidRequest("a session can be opened only from a terminal")
+            raise InvalidRequest(f"cannot attach to {name}: a session can be opened only from a terminal")
         return
     saved = checkpoint.read(store.handover(name).checkpoint)
     program = None if saved is None else PROGRAMS.get(saved.program)
     if not (saved and program and program.fork_arguments and _SESSION_ID.fullmatch(saved.session)):
         raise NotFound(
-            f"{name} has no conversation to open: either the task has not started, or it ran in a live"
-            " session or as a `command`, which save no conversation"
+            f"{name} has no conversation to open: the task has not started, or its agent saves none."
+            " Agents with `live` or `command` in swarm.toml do not save conversations"
         )
     repository = Repository(root, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)
@@ -88,7 +92,7 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
         else:
             code = _run_sandboxed(argv, sandboxed, worktree, saved)
         if code:
-            raise InvalidRequest(f"{program.name} exited with code {code}")
+            raise InvalidRequest(f"{program.name} exited with code {code} while resuming the conversation")
 
 
 def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspaces | None:
@@ -165,10 +169,9 @@ def _run(command: list[str], directory: Path, env: Mapping[str, str]) -> int:
 
 @contextmanager
 def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> Iterator[Worktree]:
-    """Context manager that yields the worktree of `attempt`, or a temporary worktree of its branch.
+    """Context manager that yields the worktree in which a task's `attempt` ran.
 
-    The worktree is looked up by name, because a path that an older release stored may be in the user's
-    checkout.
+    If that worktree is gone, yield a temporary worktree of the attempt's branch instead.
     """
     path, worktrees = Path(attempt.path), repository.worktrees
     worktree = worktrees.find(path.name)
@@ -177,7 +180,10 @@ def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> I
         return
     locations = (repository.clone.state, repository.root / CONTROL_DIRECTORY)
     if not any(map(path.resolve().is_relative_to, locations)):
-        raise NotFound(f"the conversation of {task_id} is in another repository, or on another machine")
+        raise NotFound(
+            f"the conversation of {task_id} is in another repository, or on another machine:"
+            " run `tessera open` there"
+        )
     commit = repository.checkout.git.resolve(HEADS + attempt.branch) or repository.checkout.commit_of("HEAD")
     repository.clone.import_commit(commit)
     worktree = worktrees.add(f"opened.{os.getpid()}", commit)
@@ -189,7 +195,11 @@ def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> I
 
 
 def _live_session(store: Tessera, root: Path, name: str) -> listing.Entry | None:
-    """Return the live session that has this name or holds this task. Raise `NotFound` for an unknown name."""
+    """Return the tmux agent session called `name`, or the session working on the task `name`.
+
+    Return None if the task exists but no session is working on it. Raise `NotFound` if `name` is neither a
+    session nor a task.
+    """
     entries = listing.entries(root)
     live = next((entry for entry in entries if entry.name == name), None)
     if live is None:

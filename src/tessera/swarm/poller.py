@@ -44,17 +44,20 @@ class Progress(Struct, frozen=True):
     failures: int = 0
 
     def is_current(self, counts: Counts) -> bool:
-        """Return True if this poll of the forge finished its work, and no task has ended since."""
+        """Return True if the forge's issues and pull requests need no further update from Tessera.
+
+        That holds if this poll had no steps left over, and no task has ended since.
+        """
         return self.ended == ended_in(counts, self.queues)
 
 
 def queue_for(queues: Sequence[str]) -> str:
-    """Return the name of the queue that holds the task for polling the forge, e.g. `tasks.forge`."""
+    """Return the name of the queue for the forge polling task, such as `tasks.forge`."""
     return f"{queues[0]}.forge"
 
 
 def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progress | None:
-    """Return the result of the latest poll of the forge, or None if none has begun since `since`."""
+    """Return the result of the latest forge poll, or None unless it began at or after `since`."""
     for task in store.tasks(queue_for(queues), "leased").tasks:
         with suppress(msgspec.ValidationError):
             progress = msgspec.convert(store.handover(task.task_id).checkpoint, Progress)
@@ -63,7 +66,7 @@ def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progres
 
 
 def ended_in(counts: Counts, queues: Sequence[str]) -> int:
-    """Count the done, dead and cancelled tasks in `queues`, including their merge tasks."""
+    """Count the done, dead and cancelled tasks in `queues` and in their queues of merge tasks."""
     names = (*queues, *map(landing_tasks.queue_for, queues))
     return sum(each.done + each.dead + each.cancelled for name in names if (each := counts.queues.get(name)))
 
@@ -74,8 +77,8 @@ def running(
 ) -> Iterator[None]:
     """Context manager that runs a background thread to poll the forge.
 
-    The thread polls only while it holds the lease of the shared polling task. If the thread crashes, the
-    process is sent SIGTERM so that the supervisor restarts it.
+    Processes compete for the lease of a single polling task, so only one of them polls at a time. If the
+    thread crashes, this process is sent SIGTERM so that the supervisor restarts it.
     """
     queue = queue_for(spec.queues)
     with suppress(Forbidden, ScopeDenied):
@@ -112,7 +115,7 @@ def running(
 
 
 class _Poller:
-    """Polls the forge's issues and pull requests in a loop, until the polling task's lease ends."""
+    """Polls the forge's issues and pull requests in a loop, until its lease is lost or it is stopped."""
 
     def __init__(
         self, forge: Forge, spec: WorkerSpec, context: Context, say: Callable[[str], object], runtime: Runtime
@@ -167,9 +170,10 @@ class _Poller:
         self._wait(self._seconds if is_settled else min(self._seconds, SOON_SECONDS), ended)
 
     def _wait(self, seconds: float, ended: int) -> None:
-        """Wait `seconds` for the next poll, or less if the swarm runs out of work in the meantime.
+        """Wait up to `seconds` for the next poll.
 
-        `ended` is the number of finished tasks at the previous poll.
+        Return early if the last running task finishes, so that the forge is updated promptly. `ended` is the
+        count of finished tasks at the previous poll, and is used to detect that.
         """
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US)
         while (left_us := until_us - self._runtime.elapsed_us()) > 0:

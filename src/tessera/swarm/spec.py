@@ -8,7 +8,7 @@ from tessera.swarm.config import Agents, Budget, Forge, Landing, Provenance, Rev
 
 
 class WorkerSpec(Struct, frozen=True):
-    """The settings of a worker that either runs agents on a repository or merges their branches."""
+    """The settings of one worker process: an agent worker if `agents` is set, or else a merge worker."""
 
     name: str
     repository: str  # a directory of the user's checkout

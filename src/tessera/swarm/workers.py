@@ -32,10 +32,13 @@ LONG_POLL_SECONDS: Final = 20
 
 
 class Reporter(Listener, Protocol):
-    """A worker listener that also observes the handler."""
+    """Reports a worker's activity to the user, such as the start and outcome of each task."""
 
     def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
-        """Wrap an async handler to observe it. `is_agent` is False if it runs a shell `command`."""
+        """Wrap the async task handler `handler`, so that its tasks are reported.
+
+        `is_agent` is True for an agent program such as Claude Code, and False for a shell command.
+        """
 
 
 @contextmanager
@@ -112,8 +115,8 @@ def _handler(
 ) -> Iterator[tuple[Handler, MayClaim]]:
     """Context manager that yields `(handler, may_claim)` for the configured kind of agent.
 
-    The agent is a shell command, a live session or an ACP program. The worker calls `may_claim` before each
-    claim.
+    The agent is a shell command, an interactive session in tmux, or a program that speaks the Agent Client
+    Protocol. The worker calls `may_claim` before each claim.
     """
     agents = settings.spec.agents
     assert agents is not None

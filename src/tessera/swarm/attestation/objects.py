@@ -82,7 +82,7 @@ class Objects:
             chunks += [chunk] if keep else []
         if responses.read(1) != b"\n" or header[1] != kind.encode() or digest.hexdigest() != name:
             self.close()  # git may have sent more or less than it announced
-            raise Tampered(f"the content of the {kind} {name} was changed")
+            raise Tampered(f"the content of the {kind} {name} was changed and no longer matches its hash")
         return b"".join(chunks)
 
     @contextmanager

@@ -28,7 +28,7 @@ class Subject(_Part, frozen=True):
 
 
 class Task(_Part, frozen=True):
-    """The id, queue and title of the original task whose work was merged."""
+    """The id, queue and title of the task that a merge completed."""
 
     id: str
     queue: str
@@ -57,7 +57,7 @@ class Run(_Part, frozen=True):
 
 
 class Approval(_Part, frozen=True):
-    """An approval, which is valid only for the commit that it names."""
+    """A reviewer's approval. It applies only to `commit`."""
 
     by: str
     via: Literal["tessera", "forge"]

@@ -41,7 +41,7 @@ class Blockage:
 
     @property
     def run_anyway(self) -> tuple[str, ...]:
-        """The `tessera` arguments that start the first blocked task without its failed dependency."""
+        """The arguments of the `tessera` command that starts the first blocked task anyway."""
         return "questions", "answer", self.question.question_id, f'"{RUN}"'
 
     @property
@@ -117,7 +117,7 @@ def resume(store: Tessera, queues: Sequence[str] | None = None) -> None:
 
 
 def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
-    """Yield all tasks of a queue that are in a state, oldest first."""
+    """Yield all tasks in `queue` that have the given `state`, oldest first."""
     after = None
     while True:
         page = store.tasks(queue, state, limit=PAGE_MAX, after=after)

@@ -169,7 +169,7 @@ class Forge(Protocol):
         """Return the newest pull request from a branch, in any state, even if the branch was deleted."""
 
     def create_pull_request(self, branch: str, into: str, title: str, body: str) -> PullRequest:
-        """Open a pull request. If the branch already has an open one, return that."""
+        """Open a pull request from `branch`, or return the pull request that is already open."""
 
     def edit_pull_request(self, number: int, title: str, body: str) -> None:
         """Replace a pull request's title and description."""

@@ -165,7 +165,7 @@ class RestForge(ABC):
         return self._client.get(f"{self._path}/pulls/{number}", documents.PullRequest).converted()
 
     def create_pull_request(self, branch: str, into: str, title: str, body: str) -> PullRequest:
-        """Open a pull request. If the branch already has an open one, return that."""
+        """Open a pull request from `branch`, or return the pull request that is already open."""
         document = {"head": branch, "base": into, "title": title[:TITLE_CHARS_MAX], "body": _shortened(body)}
         try:
             return self._client.create(f"{self._path}/pulls", document, documents.PullRequest).converted()

@@ -50,7 +50,10 @@ def removed(
 
 
 def find(settings: config.Forge, env: Mapping[str, str]) -> Token:
-    """Return the first token for the forge's host. Raise `InvalidRequest` if there is no usable one."""
+    """Find the forge's token in the environment, saved logins or git's credential helper.
+
+    Raise `InvalidRequest` if there is no usable token.
+    """
     address = settings.address
     for source, text in _candidates(settings, env):
         if value := text.strip():

@@ -39,7 +39,7 @@ def for_host(kind: str, address: Address, env: Mapping[str, str]) -> list[str]:
 
 
 def _host(env: Mapping[str, str], *names: str) -> str:
-    """Return the host that the first of these variables names, or "" if none is set."""
+    """Return the host from the first environment variable in `names` that is set, or ""."""
     value = next(filter(None, map(env.get, names)), "").strip().lower()
     try:
         return (urlsplit(value).netloc if "://" in value else value).removesuffix(":443")

@@ -137,7 +137,7 @@ class AgentRepository:
         replace_file(self.provided / "config", settings.formatted(entries))
 
     def sandbox_paths(self) -> tuple[list[Path], list[Path]]:
-        """Return the paths that git needs to read, and to write, when it uses this repository."""
+        """Return `(readable, writable)`: the paths that a sandbox must expose for git to work."""
         clone = self._clone
         readable = [clone.git_dir / "objects", self.provided, self.provided / "lfs" / "objects"]
         readable += self.provided.glob("borrowed-*")
@@ -149,7 +149,7 @@ class AgentRepository:
             (self.provided / f"borrowed-{hashlib.sha256(bytes(objects)).hexdigest()}").symlink_to(objects)
 
     def ignore(self, patterns: Iterable[bytes]) -> None:
-        """Add ignore rules."""
+        """Add gitignore `patterns` that apply only to this worktree."""
         rules = content_of(self.ignore_file)
         known = set(rules.splitlines())
         replace_file(

@@ -17,7 +17,7 @@ class Branches:
         self._clone = clone
 
     def prefix(self) -> str:
-        """Return the prefix for new branches."""
+        """Return the prefix for new task branches: `tessera/`, or `tessera-agents/` if that is taken."""
         usual, alternative = BRANCH_PREFIXES
         conflicting = HEADS + usual.rstrip("/")
         is_taken = any(git.resolve(conflicting) for git in (self._checkout.git, self._clone.git))

@@ -173,7 +173,7 @@ class Git:
         return self.text(*args, exit_codes=(0, 1)) or None
 
     def is_ancestor(self, commit: str, descendant: str) -> bool:
-        """Return True if `descendant` is `commit` or has it in its history."""
+        """Return True if `commit` is an ancestor of `descendant`, or the same commit."""
         return commit == descendant or self.succeeds("merge-base", "--is-ancestor", commit, descendant)
 
     def merges_cleanly(self, one: str, other: str) -> bool:

@@ -1,4 +1,4 @@
-"""Copy objects from an agent's repository into the clone, trusting neither their names nor their content."""
+"""Copy git objects from an agent's repository into Tessera's clone, verifying each one."""
 
 from __future__ import annotations
 

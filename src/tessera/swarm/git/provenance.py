@@ -63,7 +63,7 @@ def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *si
 def landed_as(git: Git, commit: str, tip: str, *since: str) -> str | None:
     """Return the commit that brought `commit` into the history of `tip`, or None if it is unmerged.
 
-    `since` are commits that predate the work, such as its base. They only shorten the search.
+    `since` lists commits that predate `commit`, such as its base, so that older history can be skipped.
     """
     if not git.is_ancestor(commit, tip):
         return replacements(git, tip, commit, *since).get(commit)

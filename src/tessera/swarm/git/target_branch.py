@@ -44,7 +44,10 @@ class TargetBranch:
         self._clone = clone
 
     def obstacle(self, changed: Sequence[str], added: Sequence[str]) -> str | None:
-        """Explain what prevents a fast-forward that touches these files, or return None if nothing does."""
+        """Return the reason why the target branch cannot be fast-forwarded, or None if it can.
+
+        `changed` and `added` are the files that the fast-forward would touch.
+        """
         if self._is_being_rewritten():
             return f"a rebase or bisect of {self.name} is in progress: finish or abort it"
         directory = self._checkout.checked_out_in(self.name)
@@ -122,7 +125,7 @@ class TargetBranch:
         if git is not None and git.git_dir is not None:
             locks += [git.git_dir / f"{name}.lock" for name in ("index", "HEAD", "ORIG_HEAD")]
         if not stale_locks.remove(locks, checkout.directories()):
-            raise GitKilled(f"an interrupted update of {move.branch} is still running: try again")
+            raise GitKilled(f"an earlier git process may still be updating {move.branch}: try again")
         if git is not None and checkout.git.resolve(HEADS + move.branch) == move.before:
             _restore_files(git, move)
         self._journal.unlink()

@@ -118,7 +118,7 @@ class Worktree:
             state_directory.remove_tree(directory)
 
     def sandbox_paths(self) -> tuple[list[Path], list[Path]]:
-        """Return the paths that git needs to read, and to write, when it runs in this worktree."""
+        """Return `(readable, writable)`: the paths that a sandbox must expose for git to work."""
         return self.agent.sandbox_paths()
 
     def head(self) -> str:

@@ -119,7 +119,7 @@ def describe(store: Tessera, task: UserTask) -> str:
 
 
 def waiting_for(issues: Sequence[str]) -> str:
-    """Return the status of an issue that depends on others."""
+    """Return a status such as "Waiting for #3, #7." for an issue that depends on `issues`."""
     return f"Waiting for {', '.join(issues)}."
 
 

@@ -1,7 +1,8 @@
 """The merge queue: check waiting branches together, and bisect when the check fails.
 
-Each waiting branch has a thread that holds the lease of its merge task. The threads take turns to merge and
-check a batch on behalf of all of them. After a crash, the target branch's history shows what was merged.
+Each waiting branch has its own thread. One thread at a time merges and checks a batch of branches, while the
+other threads wait for their results. The queue is kept only in memory: after a crash, the target branch's
+history shows what was merged.
 
 Why: docs/decisions/swarm.md#the-merge-queue
 """
@@ -153,10 +154,7 @@ class MergeQueue:
             self._runtime.sleep(STORE_RETRY_SECONDS)
 
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
-        """Report the already merged branches in `group` as merged, and return the remaining branches.
-
-        A branch may have been merged before a crash, or as part of another branch.
-        """
+        """Return the branches in `group` that still need merging, and mark the others as finished."""
         git, landed = self._repository.clone.git, {}
         self._unticked.clear()
         for candidate in group:
@@ -210,9 +208,10 @@ class MergeQueue:
         return batch
 
     def _add(self, worktree: Worktree, base: Base, tip: str, candidate: Candidate) -> str | Outcome:
-        """Merge `candidate` onto `tip`, and return the new commit or the outcome that stops the merge.
+        """Merge `candidate` onto `tip`, and return the new commit.
 
-        Results are cached, so that bisection and retries do not repeat a merge or a signature.
+        If the branch conflicts or lacks an approval, return an `Outcome` that says so. Commits are cached, so
+        that bisection and retries need not create and sign them again.
         """
         git, work = self._repository.clone.git, candidate.work
         if held := hold_for_approval(self._repository, candidate, base.commit):
@@ -277,7 +276,7 @@ class MergeQueue:
     def _is_broken(self, base: Base, group: Sequence[Candidate]) -> bool:
         """Return True if the target branch at `base` is known to fail the check.
 
-        A known failure is re-tested periodically by this method.
+        If the last failure is old enough, run the check again first.
         """
         if self._broken is not None and self._broken.commit != base.commit:
             self._broken = None
@@ -296,8 +295,9 @@ class MergeQueue:
     def _blame(self, candidate: Candidate, failure: CheckFailure, base: Base) -> None:
         """Handle a branch that failed the check as the only branch in its batch.
 
-        The branch is normally returned to its agent. If the target branch fails the check too, the merge
-        usually waits for a person instead.
+        If the target branch passes the check, return the branch to its agent. If the target branch fails too,
+        ask a person. As an exception, a branch that changes the failure gets one more try, because its task
+        may be to fix that failure.
         """
         if self._broken is None:
             self._check_base(base, [candidate])
@@ -324,9 +324,10 @@ class MergeQueue:
         self._decide([candidate], NeedsChanges(failure.describe("the merged state")))
 
     def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:
-        """Report branches as merged. `landed` maps each branch to its commit on the target branch.
+        """Give each merged branch its `Landed` result, which releases its waiting thread.
 
-        If those commits are consecutive, `before` is the commit that precedes the first.
+        `landed` maps each branch to its commit on the target branch. `before` is the target branch's commit
+        before the batch, and is used to count each branch's changed files.
         """
         self._destination.forget([candidate.work for candidate in landed])
         self._alone.difference_update(candidate.work.commit for candidate in landed)

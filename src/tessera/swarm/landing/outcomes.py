@@ -13,7 +13,7 @@ from tessera.swarm.runners.work import Cause
 
 
 class Checked(Struct, frozen=True, omit_defaults=True):
-    """The result of the local check or of a CI job, for work that went through a pull request."""
+    """The result of a CI job, or of the `[landing]` check command, on a pull request's commit."""
 
     name: str  # the check's command, or the job's name
     commit: str
@@ -63,7 +63,7 @@ class NeedsChanges(Struct, frozen=True):
 
 
 class NeedsApproval(Struct, frozen=True):
-    """A person must answer `question` before the branch can be merged."""
+    """The outcome of a merge that has to wait until a person answers `question`."""
 
     question: str
     answer_schema: dict[str, Any] | None = None  # default: "allow" or "refuse"

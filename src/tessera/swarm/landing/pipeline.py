@@ -64,7 +64,7 @@ class Stage(Protocol):
 
 
 class Target(Protocol):
-    """The final step that merges a branch: either the merge queue or a pull request."""
+    """A way to merge a branch. The merge queue and pull requests both implement this protocol."""
 
     def land(self, candidate: Candidate) -> Outcome:
         """Try to merge a branch, and return the outcome.
@@ -74,7 +74,10 @@ class Target(Protocol):
 
 
 class Pipeline:
-    """The handler for merge tasks, which takes each branch through `stages` and then `target`."""
+    """The task handler that merges an agent's finished branch.
+
+    It runs the pre-merge `stages`, such as review, and then calls `target.land` to merge.
+    """
 
     def __init__(
         self,
@@ -86,7 +89,7 @@ class Pipeline:
         *,
         quiet: bool = False,
     ) -> None:
-        """Create the handler. `attest` is called after each merge to record its provenance.
+        """Create the pipeline. `attest` is called after each merge to record its provenance.
 
         With `quiet`, successful merges are not printed.
         """
@@ -98,7 +101,10 @@ class Pipeline:
         self._quiet = quiet
 
     def __call__(self, lease: Lease, context: Context) -> Any:
-        """Process the leased merge task, and return its output, a `Release` or a `Park`."""
+        """Try to merge the leased task's branch, and return the result as the task's output.
+
+        If the merge has to wait, return `Release` to retry later, or `Park` to ask a person.
+        """
         candidate = _candidate(lease, context)
         again = tasks.sent_back_as(context.store, candidate.task)
         if again is not None and (returned := split_brief(again.brief)[1]):  # by a lease that then crashed
@@ -169,7 +175,7 @@ class Pipeline:
         return SentBack(task_id, work.branch, why)
 
     def _clean_up(self, candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> None:
-        """Delete the task's branches whose commits have all been merged."""
+        """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits."""
         branches, work = self._repository.branches, candidate.work
         names = {work.branch} if branches.is_task_branch(work.branch) else set()
         for task_id in task_ids:
@@ -186,7 +192,7 @@ class Pipeline:
 
 
 def _candidate(lease: Lease, context: Context) -> Candidate:
-    """Look up the branch that the leased merge task should merge. Raise `Failed` if there is none."""
+    """Load the branch that the leased merge task should merge. Raise `Failed` if there is none."""
     store = context.store
     task = store.task(lease.brief["task"])
     if task.state != "done":
@@ -196,9 +202,7 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
         output = stored_output(store, task.task_id)
     work = work_in({"commit": lease.brief[tasks.UNCHANGED]} if tasks.UNCHANGED in lease.brief else output)
     if work is None or not isinstance(output, dict):
-        raise Failed(
-            f"nothing to merge: {task.task_id} is {task.state}, and none of its results names a commit"
-        )
+        raise Failed(f"nothing to merge: {task.task_id} is {task.state} and has not submitted a commit")
     title = title_of(context.handover.title.removeprefix(tasks.TITLE_PREFIX), task.brief) or task.task_id
     return Candidate(task, output, work, title, context)
 

@@ -44,13 +44,13 @@ class FetchWork:
 
 
 def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -> Outcome | None:
-    """Require a person's approval when a merge would bring in unexpected commits or sandbox changes.
+    """Require a person's approval if a merge adds unexpected commits or alters sandbox settings.
 
-    Unexpected commits appear when the work started on another branch, the target branch was rewritten, or a
-    dependency's merge was cancelled. This can happen while a branch waits, so call this before every merge
-    attempt.
+    Unexpected commits appear if the work started on another branch, the target branch was rewritten, or a
+    dependency's merge was cancelled. Call this before every merge attempt, because these things can change
+    while a branch waits.
 
-    Return None if the merge may proceed, and otherwise `NeedsApproval` or `Refused`.
+    Return None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
     git, target, work = repository.clone.git, repository.target, candidate.work
     log = ("log", "--format=%h %s", "--max-count=5", *work.bases, f"^{base}", "--")
@@ -67,10 +67,10 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
 
 
 def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, merged: str) -> Outcome | None:
-    """Require a person's approval when a merge changes a file that git runs outside the sandbox.
+    """Require a person's approval if a merge changes a script or config file that git uses.
 
-    Examples are filter scripts and included config files. Return None if the merge may proceed, and otherwise
-    `NeedsApproval` or `Refused`.
+    Git runs outside the sandbox, so an agent could escape by editing a filter script, for example. Return
+    None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
     clone, work = repository.clone, candidate.work
     if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):
@@ -101,8 +101,8 @@ def _ask(candidate: Candidate, question: str) -> Outcome | None:
 def _changed_settings(repository: Repository, base: str, commit: str) -> list[str]:
     """Return the sandbox configuration files that merging `commit` into `base` could change.
 
-    These are any file named `swarm.toml`, the checkout's `.worktreeinclude`, and the files that the
-    checkout's copies of those two point to as symbolic links.
+    These are `.worktreeinclude` and any `swarm.toml`. If the user's checkout has either as a symlink, the
+    link's target counts too.
     """
     git, root = repository.clone.git, repository.root
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
@@ -119,7 +119,7 @@ def _changed_settings(repository: Repository, base: str, commit: str) -> list[st
 
 
 def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
-    """Return the branches that `candidate` includes even though their own merges were cancelled."""
+    """Return the branches whose merge was cancelled, but whose commits `candidate` builds on."""
     store, includes = candidate.context.store, candidate.work.includes
     cancelled = tasks.cancelled_prerequisites(store, candidate.task) if includes else []
     return [

@@ -38,16 +38,20 @@ def queue_for(queue: str) -> str:
 
 
 def define_queue_for(store: Tessera, queue: str) -> str:
-    """Create the queue of merge tasks for `queue` if the API key permits, and return its name."""
+    """Create the companion queue that holds the merge tasks of `queue`, and return its name.
+
+    If the API key may not create queues, only return the name.
+    """
     with suppress(Forbidden, ScopeDenied):
         store.define_queue(queue_for(queue))
     return queue_for(queue)
 
 
 def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks: Sequence[str]) -> None:
-    """Enqueue the merge task for the branch of `task_id`. Call this before the task is submitted.
+    """Enqueue a task that will merge the branch of `task_id` once `task_id` has finished.
 
-    `locks` are the task's exclusive locks, which a follow-up task needs again if changes are required.
+    Call this before submitting the result of `task_id`, so that a crash cannot leave the branch unmerged.
+    `locks` are that task's exclusive locks. They are reused if an agent has to fix the branch.
     """
     store.enqueue(
         queue=queue_for(queue),
@@ -92,7 +96,8 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
 def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
     """Return the follow-up task that was enqueued to fix `task`'s branch, or None if there is none.
 
-    If the retention policy has deleted that follow-up task, return the next one that is still stored.
+    A branch can need several rounds of fixes. If the retention policy has deleted this round's task, return
+    the task of the next round that is still stored.
     """
     returned = split_brief(task.brief)[1]
     times = returned.times if returned else 0
@@ -106,7 +111,7 @@ def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
 
 
 def landing_id(task_id: str) -> str:
-    """Return the id of the merge task for the branch of `task_id`."""
+    """Return the id of the task that merges the branch of `task_id`, such as `land:ID`."""
     return derived_id("land", task_id)
 
 
@@ -123,9 +128,10 @@ def attempts_of(task: TaskView) -> list[str]:
 
 
 def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
-    """Return the original task and its follow-up tasks up to `task`, with all their requeues.
+    """Return `task` and the earlier tasks that worked on the same change.
 
-    Tasks that are no longer stored are skipped.
+    These are the user's original task, each task created to fix its branch, and their requeues. Tasks that
+    are no longer stored are skipped.
     """
     found = {}
     for task_id in attempts_of(task):
@@ -139,7 +145,10 @@ def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
 
 
 def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
-    """Return `task`'s direct and indirect dependencies and subtasks whose merge was cancelled."""
+    """Return the tasks that `task` builds on and whose merge was cancelled.
+
+    The search follows dependencies and subtasks recursively.
+    """
     cancelled, todo, seen = [], lineage_of(store, task), set[str]()
     while todo:
         dependent = todo.pop()
@@ -156,9 +165,10 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
 
 
 def _landing_state(store: Tessera, task: TaskView) -> str:
-    """Return "landed" if `task`'s work was merged, or else the state of the latest attempt to merge.
+    """Return "landed" if `task`'s branch was merged, or else the state of the step it has reached.
 
-    That attempt is either a merge task or a follow-up task. A rejected review counts as "cancelled".
+    That step is the task that merges the branch, or a task in which an agent fixes the branch. A rejected
+    review counts as "cancelled".
     """
     landing = store.task(landing_id(task.task_id), follow=True)
     if landing.state != "done":

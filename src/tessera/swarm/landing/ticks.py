@@ -1,8 +1,8 @@
 """Tick a merged task's checkbox in the Markdown plan that the task came from.
 
-If the plan is on the target branch, the tick is added to the task's merge commit, after merging and before
-the check. Ticks therefore never conflict with each other. If the plan is not committed, or the user is
-editing it, the file on disk is ticked after the merge instead.
+If the plan is on the target branch, the tick is added to the task's merge commit before the check runs.
+Agents' branches thus need not edit the plan, where they would conflict with each other. If the plan is not
+committed, or has uncommitted changes, the file on disk is ticked after the merge instead.
 
 Ticking is safe to repeat after a crash, and a failure to tick never stops a merge.
 """
@@ -40,19 +40,22 @@ class Ticks:
         self._commits: dict[tuple[str, str], str] = {}  # reused, so that a passed check is not repeated
 
     def is_missing(self, tip: str, candidate: Candidate) -> bool:
-        """Return True if the task's checkbox in the plan at `tip` still has to be ticked by a commit."""
+        """Return True if a commit is still needed to tick the task's checkbox in the plan at `tip`."""
         return candidate not in self._given_up and self._ticked_tree(tip, candidate) is not None
 
     def give_up(self, candidate: Candidate) -> None:
-        """Leave the task's checkbox in the plan unticked, because ticking it made the check fail."""
+        """Stop trying to tick this task's checkbox, and warn the user.
+
+        Call this if the edit to the plan file makes the `[landing]` check command fail.
+        """
         self._given_up.add(candidate)
         self._warn(candidate, "the check fails")
 
     def add(self, before: str, after: str, candidate: Candidate) -> str:
-        """Amend the commit `after` to tick the task's checkbox in the plan, and return the new commit.
+        """Add the tick of the task's checkbox to its merge commit, and return the amended commit.
 
-        `after` is the result of merging the task onto `before`. If the two are equal, the tick gets a commit
-        of its own. If there is nothing to tick, return `after`.
+        `after` is the merge commit, and `before` is the commit that the task was merged onto. If they are
+        equal, the tick gets a commit of its own. If there is nothing to tick, return `after`.
         """
         tree = self._ticked_tree(after, candidate)
         if tree is None:
@@ -68,9 +71,10 @@ class Ticks:
         return self._commits[after, tree]
 
     def update_file(self, landed: str, candidate: Candidate) -> None:
-        """Tick the task's checkbox directly in the plan file on disk, if no commit could tick it.
+        """Tick the task's checkbox by editing the plan file in the user's checkout.
 
-        That is the case if the plan is missing from the commit `landed`, or if the user is editing the plan.
+        This is the fallback for a plan that is untracked or has uncommitted changes. Any other plan was
+        already ticked in the merge commit `landed`, and is left alone.
         """
         if (source := self._source(candidate)) is None:
             return
@@ -84,9 +88,9 @@ class Ticks:
             self._warn(candidate, error)
 
     def _ticked_tree(self, commit: str, candidate: Candidate) -> str | None:
-        """Return the tree of `commit` with the task's checkbox ticked in the plan file.
+        """Create a git tree with the files of `commit` and the task's checkbox ticked. Return its id.
 
-        Return None if there is nothing to tick in that commit, or if the user is editing the plan.
+        Return None if there is nothing to tick, or if the user's plan file has uncommitted changes.
         """
         if (source := self._source(candidate)) is None:
             return None

@@ -1,7 +1,7 @@
 """Make merge workers (landers) take turns, so that only one at a time works on a queue.
 
-A merge worker holds the lease of every merge task in its batch, and claims nothing while another worker holds
-one. If two claim at the same moment, at least one sees the other before its next batch, and backs off.
+A worker claims no merge task while another worker has a lease on any. If two workers claim at the same
+moment, at least one of them notices before its next batch and backs off.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ GATHER_POLL_SECONDS: Final = 0.2
 
 
 class Turns:
-    """Decides when a merge worker may claim another merge task, and when its batch is full enough."""
+    """Makes merge workers take turns, and briefly delays a batch so that more branches can join."""
 
     def __init__(self, spec: WorkerSpec, store: Tessera, runtime: Runtime, batch_size: int) -> None:
         self._spec = spec
@@ -42,8 +42,8 @@ class Turns:
     async def may_claim(self) -> float:
         """Return 0 if the worker may claim a merge task now, or else the seconds to wait.
 
-        Claims are limited to one per poll interval, but a successful claim allows the next one immediately.
-        No claim is allowed while another merge worker is active.
+        An idle worker tries once per poll interval. After it gets a task, it may try again immediately. It
+        must wait while another merge worker is active.
         """
         try:
             async with asyncio.timeout(2 * POLL_SECONDS), self._polling:
@@ -56,7 +56,7 @@ class Turns:
         return POLL_SECONDS if await asyncio.to_thread(self.other_lander) else 0
 
     def claimed(self) -> None:
-        """Record that a merge task was claimed, so that the next claim is tried without delay."""
+        """Record a successful claim, so that `may_claim` skips its next wait and the batch fills fast."""
         self._has_claimed = True
 
     def other_lander(self) -> bool:

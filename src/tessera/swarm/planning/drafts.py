@@ -1,4 +1,4 @@
-"""Validate an agent's plan as `tessera up` would, and copy it to the user's file."""
+"""Validate the plan that an agent has drafted, and copy it to the output file of `tessera plan`."""
 
 from __future__ import annotations
 

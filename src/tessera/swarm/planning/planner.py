@@ -37,8 +37,8 @@ class Planner:
     """Runs one planning agent.
 
     Attributes:
-        block: The agent's settings.
-        workspaces: Launches the agent.
+        block: The `[[agents]]` block of `swarm.toml` that configures the agent.
+        workspaces: Prepares the agent's worktree and sandbox.
         validate: Called as `validate(draft_path, is_last_attempt)`. Raises `InvalidRequest` to reject the
             draft.
         say: Receives messages for the user.
@@ -100,7 +100,7 @@ class Planner:
                 if rounds == ROUNDS_MAX:
                     raise InvalidRequest(
                         f"the plan is still invalid after {rounds} answers from the agent: {error}\n"
-                        f"Its drafts are in {draft.parent}. Fix one by hand, and check it with:"
+                        f"The drafts are in {draft.parent}. Fix one by hand, and check it with:"
                         f" tessera up {shlex.quote(str(draft))} --dry-run"
                     ) from None
                 self.say(f"answer {rounds} of at most {ROUNDS_MAX} is invalid: {visible(str(error))}")

@@ -51,5 +51,5 @@ def read(forge: Forge, pull_request: PullRequest) -> Activity:
 
 
 def pause_seconds(idle_us: int, poll_seconds: float) -> float:
-    """Return how long to wait before reading a pull request that has been idle for some time."""
+    """Return the delay before polling a pull request again. It grows with the idle time."""
     return max(poll_seconds, min(BACKOFF_SHARE * idle_us / SECOND_US, BACKOFF_SECONDS_MAX))

@@ -102,10 +102,11 @@ class Branches:
         return work.commit if is_needless_merge else added
 
     def next_commit(self, candidate: Candidate, tip: str, head: str, known: str | None) -> str | NeedsChanges:
-        """Build a commit on top of the pull request's `head` that adds the agent's follow-up changes.
+        """Build the next commit of a pull request from the agent's fixes.
 
-        The target branch's `tip` is merged in too. `known` is the pull request's head at the time when the
-        agent started. Return `head` if the agent changed nothing, and `NeedsChanges` if there are conflicts.
+        The commit goes on top of `head`, the pull request's latest commit, and also merges `tip`, the target
+        branch's. `known` is what `head` was when the agent started. Return `head` if the agent changed
+        nothing, and `NeedsChanges` if there are conflicts.
         """
         work = candidate.work
         with self._checker.worktree(head) as worktree:
@@ -150,7 +151,8 @@ class Branches:
     def has_all_of(self, tip: str, commit: str, known: str | None) -> bool:
         """Return True if the target branch's `tip` already contains every change in `commit`.
 
-        `known` is an earlier head of the pull request, which may have been squashed or rebased into `tip`.
+        `known` is an earlier commit of the pull request. It is treated as merged, which avoids false
+        conflicts after a squash or rebase.
         """
         with self._checker.worktree(tip) as worktree:
             merged = self._merge(worktree, self._replacing(tip, known, commit), commit)
@@ -189,7 +191,8 @@ class Branches:
     def clean_up(self, candidate: Candidate, branch: str, head: str, sources: Collection[str]) -> None:
         """Delete a finished pull request's remote branch, provided that it is still at `head`.
 
-        The hidden refs and local task branches of the agent's commits in `sources` are deleted too.
+        `sources` lists the agents' commits that went into the pull request. The temporary remote refs and
+        local task branches that point to them are deleted too.
         """
         self._remote.delete_branch(branch, head)
         self._remote.delete_work(sources)
@@ -211,17 +214,18 @@ class Branches:
         return failure
 
     def _replacing(self, commit: str, known: str | None, work: str) -> str:
-        """Return a temporary copy of `commit` with `known` as an extra parent, for merging `work`.
+        """Return a stand-in for `commit` into which the agent's commit `work` merges correctly.
 
-        If `known` was squashed or rebased into `commit`, git cannot use it as the merge base and would report
-        false conflicts. Return `commit` itself if no such copy is needed.
+        `work` builds on `known`, an earlier commit of the pull request. If `known` was squashed or rebased
+        into `commit`, git would report false conflicts, so the stand-in has `known` as an extra parent.
+        Otherwise `commit` itself is returned.
         """
         if known is None or self._git.is_ancestor(known, commit) or not self._git.is_ancestor(known, work):
             return commit
         return self._history.commit(self.tree(commit), [commit, known], "Merge base", sign=False)
 
     def _merge(self, worktree: Worktree, onto: str, commit: str, *, sign: bool = False) -> str | list[str]:
-        """Return the merge of two commits, or the files that conflict."""
+        """Merge `commit` into `onto`. Return the new commit, or the list of conflicting files."""
         if self._git.is_ancestor(commit, onto):
             return onto
         worktree.reset(onto)

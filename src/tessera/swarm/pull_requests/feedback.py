@@ -57,7 +57,10 @@ def verdicts(forge: Forge, reviews: Sequence[Review]) -> list[Review]:
 
 
 def approvals(forge: Forge, reviews: Sequence[Review], head: str) -> list[Review]:
-    """Return the approvals of the commit `head` by trusted accounts, unless later superseded."""
+    """Return the reviews by trusted accounts that approve the commit `head`.
+
+    Only each account's latest verdict counts.
+    """
     return [each for each in verdicts(forge, reviews) if each.verdict == "approved" and each.commit == head]
 
 

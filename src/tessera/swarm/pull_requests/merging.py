@@ -25,15 +25,18 @@ REFUSALS_COUNTED_MAX: Final = 10
 
 
 class Merger:
-    """Merges one pull request at a time, because each merge outdates the checks of the others."""
+    """Merges pull requests one at a time, because each merge makes the others' checks outdated."""
 
     def __init__(self) -> None:
         self._turn = threading.Lock()
 
     def merge(self, visit: Visit, pull_request: PullRequest, if_refused: Awaited) -> Outcome | str | None:
-        """Run the local check on a trial merge, then ask the forge to merge the pull request.
+        """Merge `pull_request` on the forge, after checking a trial merge locally.
 
-        Return None on success, the failure text if the check fails, or an `Outcome` if the merge must wait.
+        Returns:
+            None if the pull request was merged, the error text if the check command failed, or an `Outcome`
+            if
+            the merge must be tried again later.
         """
         if visit.state.refusals and visit.now_us < (retry_at_us := _retry_at_us(visit)):
             return visit.wait(if_refused, retry_at_us)

@@ -42,7 +42,7 @@ def push(visit: Visit) -> Outcome | None:
 
 
 def close(visit: Visit, refused: Refused) -> Refused:
-    """Close the pull request, if there is one, because a person refused the agent's latest changes."""
+    """Close the pull request, if any, after a person refused its changes. Return `refused` as is."""
     if (number := visit.state.record.number) is not None:
         text = "A person has refused the agent's latest changes, which ends the task."
         texts.comment_once(visit.forge, number, "refused", visit.candidate.task.task_id, text)

@@ -1,4 +1,4 @@
-"""The pull request details that are carried over each time work is returned to an agent."""
+"""The details of a pull request that are passed from one round of fixes to the next."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ BRANCH_PREFIX: Final = "tessera-pr/"
 class Record(Struct, frozen=True, omit_defaults=True):
     """A task's pull request, and the feedback on it that has already been handled.
 
-    The record is stored in the input of each follow-up task. Enqueueing that task thus delivers the feedback
-    and marks it as handled in one atomic write.
+    When the pull request needs changes, a new task is enqueued for the agent, with this record in its input.
+    One atomic write thus delivers the feedback and marks it as handled.
     """
 
     branch: str

@@ -1,4 +1,4 @@
-"""Return a pull request to its agent with the feedback, or escalate it to a person."""
+"""Send a pull request's feedback to its agent to fix, or escalate the feedback to a person."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Round:
         )
 
     def decide(self, problems: Mapping[str, str]) -> Outcome | None:
-        """Return the pull request to its agent, ask a person, or wait, depending on the open feedback.
+        """Decide what to do about open feedback: have the agent fix it, ask a person, or wait.
 
         `problems` maps each kind of problem, such as a CI failure, to its details. Return None if no problem
         or comment blocks the merge.
@@ -75,7 +75,7 @@ class Round:
         return None
 
     def withdraw_question(self) -> None:
-        """Close the question to a person, if there is one, because it no longer applies."""
+        """Close the open question that asks a person what to do with this pull request, if any."""
         if (asked := self._question) is not None:
             self._state.handle(asked.question_id)
             self._visit.save()  # first, so that the answer is not taken for a person's
@@ -89,7 +89,7 @@ class Round:
 
     @property
     def _is_declined(self) -> bool:
-        """True if the agent has changed nothing in response to a person's comments."""
+        """True if a person's comments were sent to the agent, but the agent made no changes."""
         return self._state.is_unchanged and self._state.record.has_requests
 
     def _reasons(self, problems: Mapping[str, str]) -> str:

@@ -1,4 +1,7 @@
-"""Save a pull request's progress in its merge task's checkpoint, and look it up for a task."""
+"""Save and load the progress of a pull request.
+
+The progress is stored in the checkpoint of the task that merges the pull request.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +68,7 @@ class State(Struct, omit_defaults=True):
         return None if record.number is None else Link(record.number, record.url, self.waiting_for)
 
     def save(self, context: Context) -> None:
-        """Write the checkpoint if this state differs from it."""
+        """Save this state in the current task's checkpoint, if it has changed."""
         if load(context) != self:
             checkpoint.save(context, KEY, self)
 
@@ -79,7 +82,7 @@ class State(Struct, omit_defaults=True):
 
 
 def load(context: Context) -> State | None:
-    """Return the pull request state from the current merge task's checkpoint, or None."""
+    """Return the pull request state that an earlier attempt of the current task saved, or None."""
     return read({KEY: checkpoint.read(context, KEY)})
 
 
@@ -92,13 +95,13 @@ def read(saved: Any) -> State | None:
 
 
 def inherited(task: TaskView) -> Record | None:
-    """Return the pull request that a follow-up task was created to fix, or None."""
+    """If `task` was created to fix a pull request, return that pull request. Otherwise return None."""
     returned = split_brief(task.brief)[1]
     return returned.pull_request if returned else None
 
 
 def record_of(store: Tessera, task: TaskView) -> Record | None:
-    """Return the pull request record stored with an agent's task or a merge task, or None."""
+    """Return the details of the pull request that `task` fixes or merges, or None if it has none."""
     if task.kind != tasks.KIND:
         return inherited(task)
     if state := read(store.handover(task.task_id).checkpoint):
@@ -109,7 +112,7 @@ def record_of(store: Tessera, task: TaskView) -> Record | None:
 
 
 def link_of(store: Tessera, task: TaskView) -> Link | None:
-    """Return the pull request of `task` and what it is waiting for, or None if there is none.
+    """Return the number, URL and status of `task`'s pull request, or None if it has none.
 
     `task` may be the original task, a requeue, a follow-up task or a merge task.
     """

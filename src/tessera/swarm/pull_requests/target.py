@@ -141,9 +141,10 @@ class PullRequestTarget:
         return outcome
 
     def _advance(self, visit: Visit, seen: Activity, current: rounds.Round) -> Outcome:
-        """Merge a pull request with no open feedback once CI and reviews allow it, or else wait.
+        """Merge the pull request if CI and reviews allow it, and otherwise wait.
 
-        If `merge` is off under `[forge.pull_requests]`, wait for a person to merge.
+        The caller has already dealt with all feedback. If `merge` is off under `[forge.pull_requests]`, wait
+        for a person to merge.
         """
         state, rules, pull_request = visit.state, self._services.rules, seen.pull_request
         if seen.checks_in("pending"):
@@ -174,7 +175,7 @@ class PullRequestTarget:
 
 
 def _ended(visit: Visit, pull_request: PullRequest | None) -> Outcome | None:
-    """Return the merge task's outcome if the pull request was merged or closed, and otherwise None."""
+    """Return the final outcome if `pull_request` was merged or closed, and otherwise None."""
     if pull_request is not None and pull_request.state == "merged":
         return merging.conclude(visit, pull_request)
     if pull_request is not None and pull_request.state == "closed":
@@ -204,9 +205,10 @@ def _find(visit: Visit) -> PullRequest | None:
 
 
 def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
-    """Return the keys of Tessera's unhandled "task was cancelled" comments on the pull request.
+    """Return keys such as "c123" for any new "task was cancelled" comments by Tessera.
 
-    Such a comment shows that Tessera, not a person, closed the pull request.
+    Such a comment shows that Tessera, not a person, closed the pull request. Comments that are already in
+    `visit.handled` are skipped.
     """
     keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
     return [key for key in keys if key not in visit.handled]

@@ -26,7 +26,7 @@ _SECTION: Final = re.compile(rf"{_MARKER}begin (\w+) -->(.*?){_MARKER}end -->", 
 
 
 def without_actions(text: str) -> str:
-    """Reword phrases such as "Fixes #12", with which a description or a commit would close an issue."""
+    """Reword phrases such as "Fixes #12" in `text`, so that the forge does not close the issue."""
     return _ACTION.sub(lambda match: f"{match[1].rstrip()} issue ", text)
 
 
@@ -48,7 +48,10 @@ def description(summary: str, issue: str | None, facts: Sequence[str]) -> str:
 
 
 def updated(body: str, section: str) -> str:
-    """Replace Tessera's section of a description, unless a person has edited or removed it."""
+    """Replace Tessera's section of the pull request description `body` with `section`.
+
+    Return `body` unchanged if a person has edited or removed that section.
+    """
     match = _SECTION.search(body)
     if match is None or match[1] != _digest(match[2]) or section.startswith(f"{_MARKER}begin {match[1]} "):
         return body
@@ -64,9 +67,9 @@ def is_own(comment: Comment) -> bool:
 
 
 def own_comments(forge: Forge, comments: Sequence[Comment], key: str) -> list[Comment]:
-    """Return Tessera's comments whose hidden marker has the tag `key`, such as "cancelled".
+    """Return the comments that Tessera posted with the tag `key`, such as "cancelled".
 
-    Only comments by this account or another trusted account count.
+    The tag is in an invisible HTML comment. It counts only if the author is this account or a trusted one.
     """
     marked = [each for each in comments if each.body.startswith(f"{_MARKER}{key} ")]
     return [each for each in marked if each.author == forge.login() or forge.is_trusted(each.author)]

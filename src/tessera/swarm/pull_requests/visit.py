@@ -1,4 +1,8 @@
-"""The state and helpers for one run (a visit) of a merge task that follows a pull request."""
+"""The state and helpers for one visit to a pull request.
+
+The task that merges a pull request runs repeatedly until the pull request is merged or closed. Each run is
+called a visit.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +49,10 @@ class Services:
 
 
 class Visit:
-    """One run of a pull request's merge task: the saved state, and helpers to check, save and wait."""
+    """One pass over a pull request, in which Tessera reads its status and takes the next step.
+
+    `state` is loaded from the previous visit, and `save` stores it for the next.
+    """
 
     def __init__(self, services: Services, candidate: Candidate) -> None:
         self.services, self.forge, self.branches = services, services.forge, services.branches
@@ -60,12 +67,15 @@ class Visit:
 
     @property
     def handled(self) -> set[str]:
-        """The keys of all comments, reviews, failures and answers handled so far on this pull request."""
+        """The feedback that Tessera has already acted on, as keys such as "c123" for comment 123.
+
+        This covers comments, reviews, CI failures and a person's answers to Tessera's questions.
+        """
         return {*(self.earlier.handled if self.earlier else ()), *self.state.record.handled}
 
     @property
     def sources(self) -> list[str]:
-        """The original task commits whose changes this pull request contains."""
+        """The ids of the agents' commits that went into this pull request, before any squash or rebase."""
         work = self.candidate.work
         return [
             *dict.fromkeys([*(self.earlier.sources if self.earlier else ()), *work.includes, work.commit])
@@ -74,8 +84,8 @@ class Visit:
     def record_for_agent(self, *delivered: str) -> Record:
         """Return the pull request record to give to the follow-up task that fixes the work.
 
-        The feedback keys in `delivered` are marked as handled. The pull request's head is also pushed to a
-        hidden ref, so that the agent can fetch it.
+        `delivered` identifies the comments and failures that the agent is given, which are marked as handled.
+        The pull request's latest commit is also pushed to a temporary ref, so that the agent can fetch it.
         """
         record = self.state.record
         if record.head is not None:
@@ -91,7 +101,7 @@ class Visit:
         self.state.save(self.context)
 
     def set_head(self, head: str) -> None:
-        """Record `head` as the pull request's latest commit, and restart the CI timers if it is new."""
+        """Record `head` as the pull request's latest commit. A new commit restarts the wait for CI."""
         if head != self.state.record.head or not self.state.head_at:
             self.state.update(head=head)
             self.state.head_at, self.state.failed_at = self.now_us, 0

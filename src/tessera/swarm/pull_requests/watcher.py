@@ -1,6 +1,7 @@
-"""Resume a merge task when its pull request changes, and close cancelled tasks' pull requests.
+"""Watch open pull requests, and resume the task that merges each one when something changes.
 
-A waiting merge task also reruns by itself after a delay, so a missed change only costs time.
+A waiting task also reruns by itself after a delay, so a missed change only costs time. If a task is
+cancelled, its pull request is closed.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from tessera.swarm.supervisor.task_status import find_all
 
 @dataclass
 class _Watched:
-    """The cached state of a merge task that is waiting for its pull request to change."""
+    """What the watcher remembers about one pull request between polls."""
 
     attempts: int
     state: State | None
@@ -59,9 +60,10 @@ class Watcher:
         self._cancelled: dict[str, str | None] = {}  # the branch of each cancelled task or landing
 
     def poll(self) -> None:
-        """Check the open pull requests once, resuming merge tasks and closing cancelled pull requests.
+        """Poll the open pull requests once.
 
-        May raise `ForgeError` and the store's errors.
+        If a pull request has changed, resume the task that is waiting to merge it. If its task was cancelled,
+        close it. May raise `ForgeError` and the store's errors.
         """
         ready = [task for queue in self._landings for task in tasks_in(self._store, queue, "ready")]
         self._watched = {task.task_id: self._watch(task) for task in ready if task.not_before}

@@ -31,7 +31,11 @@ _CLAUDE_ASKS_FOR: Final = ("Bash", "Edit", "Write", "NotebookEdit")  # even if t
 
 
 class AcpAgent:
-    """A conversation with an agent program over ACP. Without a sandbox, the agent may only read."""
+    """A conversation with an agent program over the Agent Client Protocol (ACP).
+
+    In a sandbox, every action is allowed, because the worktree is thrown away. Without a sandbox, only reads
+    are allowed.
+    """
 
     def __init__(
         self,
@@ -120,7 +124,7 @@ class AcpAgent:
 
 
 def _read_only(program: Program) -> Program:
-    """Configure an agent program to request permission for every change, so Tessera can refuse it."""
+    """Configure `program` to ask before it edits files or runs commands, so Tessera can refuse."""
     if program.name == "codex":
         return replace(program, mode="read-only")
     if program.name == "claude":

@@ -1,4 +1,4 @@
-"""The interface of a read-only agent, and its implementation for a plain command."""
+"""The interface of a read-only agent, and an implementation that runs a shell command."""
 
 from __future__ import annotations
 
@@ -28,7 +28,8 @@ class AgentError(Exception):
     def __init__(self, message: str, limit: LimitSignal | None = None, *, may_be_limit: bool = True) -> None:
         """Create the error. `limit` is set if the agent program reported reaching a usage limit.
 
-        `may_be_limit` says whether `message` should also be searched for signs of a usage limit.
+        Set `may_be_limit` to False to stop callers from inferring a usage limit from the wording of
+        `message`.
         """
         super().__init__(message)
         self.limit = limit

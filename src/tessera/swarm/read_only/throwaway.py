@@ -1,4 +1,4 @@
-"""Create a worktree whose files are never saved, and start a read-only agent in it."""
+"""Start a read-only agent in a temporary worktree, which is deleted without committing."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tessera.wake.processes import started
 def worktree_at(workspaces: Workspaces, commit: str, prefix: str, suffix: str = "") -> Iterator[Worktree]:
     """Context manager that yields a temporary worktree at `commit`, and deletes it on exit.
 
-    The worktree's name is `prefix`, the process id and `suffix`. Worktrees with this prefix that dead
-    processes left behind are deleted first. May raise `GitError` or `OSError`.
+    The worktree's name is `prefix`, the process id and `suffix`. Any worktrees left over from crashed
+    processes are deleted first, if they have the same prefix. May raise `GitError` or `OSError`.
     """
     repository, name = workspaces.repository, f"{prefix}{os.getpid()}{suffix}"
     for old in repository.worktrees.all():
@@ -45,7 +45,7 @@ def start_agent(
     say: Callable[[str], object],
     env: Mapping[str, str] = NO_VARIABLES,
 ) -> Agent:
-    """Start a read-only agent with the settings in `block`. Raise `AgentError` if that fails.
+    """Start a read-only agent from an `[[agents]]` block. Raise `AgentError` if that fails.
 
     `scratch` is a directory for temporary files, `say` receives the agent's progress, and `env` overrides
     its environment.

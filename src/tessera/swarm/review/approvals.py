@@ -11,9 +11,9 @@ if TYPE_CHECKING:
 
 
 def of(candidate: Candidate) -> list[str]:
-    """Return the names of those who approved the commit of `candidate`, with a reviewer agent first.
+    """Return the names of the reviewers who approved `candidate`'s commit.
 
-    Approvals of the task's earlier commits do not count.
+    A reviewer agent is listed before a person. Approvals of the task's earlier commits do not count.
     """
     context = candidate.context
     review = review_in(context.store.handover(context.lease.task_id).checkpoint)

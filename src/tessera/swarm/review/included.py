@@ -17,9 +17,9 @@ WITHDRAWN: Final = "Tessera (landed with another task)"  # the author of an answ
 
 
 def withdraw_reviews(landed: Candidate) -> None:
-    """Close the pending review questions of the commits that were merged along with `landed`.
+    """Withdraw the review requests for other tasks' commits that were merged as part of `landed`.
 
-    This lets the merge tasks of those commits finish.
+    Those tasks would otherwise keep waiting for a verdict on code that is already merged.
     """
     store = landed.context.store
     with suppress(TesseraError):  # this key may not answer, so they end after a person's verdict

@@ -1,4 +1,4 @@
-"""Keep a branch from configuring or instructing the agent that reviews it.
+"""Prevent the code under review from configuring or instructing the reviewer agent.
 
 Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are removed from the reviewer's
 worktree. Even unchanged ones are removed, because they can import or run files that the branch did change.
@@ -28,10 +28,11 @@ _WORD: Final = re.compile(r"""[^\s'";|&<>()=]+""")
 
 
 def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) -> None:
-    """Remove from a review worktree the files through which the branch could control its reviewer.
+    """Remove the files with which the code under review could control the reviewer agent.
 
-    Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are deleted. Files that are
-    named in the reviewer's `command` are reset from their version in `merged` to their version in `onto`.
+    Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are deleted from `worktree`. Any
+    file named in the reviewer's `command` is restored from `onto`, the target branch's commit. `merged` is
+    the trial merge that is checked out.
     """
     words = {os.path.normpath(word) for word in _WORD.findall(command)}
     named = {*words, *(str(parent) for word in words for parent in Path(word).parents)}  # may become a link
@@ -45,7 +46,10 @@ def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) 
 
 
 def without_store() -> dict[str, str]:
-    """Return the variables that hide the store and its credentials from an agent outside a sandbox."""
+    """Return environment overrides that cut an agent off from the store.
+
+    They point `TESSERA_STORE` at nothing and blank out credentials, which matters when there is no sandbox.
+    """
     hidden = dict.fromkeys(filter(_STORE_VARIABLES.match, os.environ), "")
     return hidden | {"TESSERA_STORE": TASK_SCHEME + os.devnull}
 

@@ -26,10 +26,10 @@ def review_stage(
     say: Callable[[str], object],
     runtime: Runtime,
 ) -> Stage:
-    """Return the pre-merge step that gets a branch reviewed as `[review]` requires.
+    """Return the pre-merge step that enforces the `[review]` section of `swarm.toml`.
 
-    A review that has already begun is enforced even without a `[review]` section. Otherwise a merge worker
-    with different settings could merge what a person has rejected.
+    A review that has already begun is enforced even if this worker has no such section. Workers can have
+    different settings, and none may merge a commit that a person has rejected.
     """
     loaded: list[Stage] = []
     loading = threading.Lock()

@@ -90,9 +90,9 @@ def merged(
 
 
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:
-    """Return the commits from which the agent resumed in this task's earlier review rounds.
+    """Return this task's own commits from earlier review rounds.
 
-    The heads that the task's pull request had at those times are included.
+    For each round, these are the commit that was returned to the agent and the pull request's head, if any.
     """
     commits = set[str | None]()
     for task in tasks.lineage_of(candidate.context.store, candidate.task):
@@ -102,7 +102,10 @@ def _earlier_rounds(candidate: Candidate) -> set[str | None]:
 
 
 def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
-    """Return the ids of all tasks that contributed to the change, with the original task first."""
+    """Return the ids of the tasks whose work is in `candidate`'s branch.
+
+    The task that the user enqueued comes first. With `has_others`, subtasks and dependencies are included.
+    """
     lineage = tasks.lineage_of(candidate.context.store, candidate.task)
     others = [task_id for task in lineage if has_others for task_id in (*task.children, *task.depends_on)]
     own = (tasks.attempts_of(candidate.task)[0], candidate.task.task_id, *(task.task_id for task in lineage))

@@ -87,7 +87,7 @@ def first(
 
 
 def correction(review_id: str, problem: str) -> str:
-    """Return the prompt that asks for a verdict again."""
+    """Return the prompt that tells the reviewer agent to resend a verdict that could not be parsed."""
     return f"Your verdict could not be read: {problem}.\n\n{_FORMAT.format(review_id=review_id)}"
 
 
@@ -105,7 +105,7 @@ def verdict_in(review_id: str, message: str) -> Verdict:
     if document is None:
         raise ValueError("the reviewer's message does not end with a JSON object")
     if document.get("review") != review_id:
-        raise ValueError("the verdict's `review` field does not match the id given in the prompt")
+        raise ValueError("the verdict's `review` field is wrong: copy the review id from the prompt")
     try:
         answer = msgspec.convert(document, _Answer)
         size = len(msgspec.json.encode(answer))

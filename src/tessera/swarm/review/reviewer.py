@@ -46,7 +46,7 @@ _OVER_BUDGET: Final = "has spent its budget for one review"
 class GaveUp(Exception):
     """The reviewer agent produced no verdict, and retrying would not help.
 
-    The message has no subject, because "The reviewer" is put before it.
+    The message completes a sentence that starts with "The reviewer", as in "did not finish".
     """
 
 
@@ -55,7 +55,7 @@ class Limited(Exception):
 
 
 class Reviewer:
-    """Runs the reviewer agent, once for each commit.
+    """Runs the reviewer agent on a branch's changes and collects its verdict.
 
     Attributes:
         name: The program and its model.
@@ -86,19 +86,22 @@ class Reviewer:
         }
 
     def seconds_until_available(self, queue: str) -> float:
-        """Return how long a paused account or a queue's spent budget delays a review, or 0."""
+        """Return the seconds to wait before the reviewer agent can run, or 0 if it can run now.
+
+        The reviewer must wait while its account is at a usage limit, or while the budget of `queue` is spent.
+        """
         if seconds := self._accounts.paused().get(self._account):
             return seconds
         budget = self._budgets.get(queue)
         return BUDGET_WAIT_SECONDS if budget and budget.is_exhausted(has_work=True) else 0
 
     def review(self, candidate: Candidate, preview: Preview, save: Callable[[Verdict], object]) -> None:
-        """Have the reviewer agent review `preview` in a new conversation, and pass its verdict to `save`.
+        """Have the reviewer agent judge the trial merge `preview`, and pass its verdict to `save`.
 
         Raises:
             AgentError: The program failed, and may succeed next time.
             Blocked: The program or its sandbox cannot start.
-            GaveUp: The time or the budget is spent, or the verdict stays unreadable.
+            GaveUp: The time or the budget is spent, or no verdict could be parsed after several tries.
             Limited: The account is now paused.
             Stopped: The worker is shutting down.
         """
@@ -201,7 +204,7 @@ class Reviewer:
 
 
 class _Jobs:
-    """Records the reviewer agent's tokens and cost as LLM call records of the merge task."""
+    """Records the reviewer agent's token usage and cost in the store, under the current task."""
 
     def __init__(self, context: Context, agent: Agent) -> None:
         self._context = context

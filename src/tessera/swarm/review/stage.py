@@ -104,7 +104,7 @@ class ReviewStage:
         return self._reviewer is not None and not (review.verdict or review.escalation)
 
     def _prepare(self, candidate: Candidate, saved: Review | None) -> Review | Outcome:
-        """Compute and save the diff, and run the reviewer agent unless it has seen exactly that diff."""
+        """Save the branch's diff for review, and run the reviewer agent if the diff is new to it."""
         context = candidate.context
         with self._slot(context):
             if (saved is None or self._needs_agent(saved)) and (seconds := self._delay(candidate)):
@@ -196,7 +196,7 @@ class ReviewStage:
     def _objection(self, candidate: Candidate, review: Review) -> Refused | NeedsChanges | None:
         """Return `Refused` if a person rejected this commit, or `NeedsChanges` if they asked for changes.
 
-        Otherwise return None. The verdict holds even if the settings or the target branch have changed since.
+        Otherwise return None. The verdict holds even if `[review]` or the target branch has changed since.
         """
         answer = _answer(candidate.context, review) if review.was_asked else None
         if answer is None or answer[0].decision == APPROVE:
