@@ -95,7 +95,7 @@ def _return_to_branch(
     is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]
     if users is not None and not is_earlier_attempt and not git.is_ancestor(users, own):
         raise Failed(
-            f"the agent switched to the branch {other}, whose unrelated commits would be merged too."
+            f"the agent switched to {other}, a branch whose unrelated commits would be merged too."
             " The agent must stay on the task's branch"
         )
     git.run("update-ref", ref, worktree.head())

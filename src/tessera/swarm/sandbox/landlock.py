@@ -95,7 +95,10 @@ class Landlock(Backend):
         return self._abi >= kernel.ABI_RESOLVE_UNIX
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short alias for `policy.temporary`, because Unix socket paths are limited in length."""
+        """Return a short path to the sandbox's temporary directory, for use as `TMPDIR`.
+
+        Programs create Unix sockets there, and a socket's path is limited to 107 bytes.
+        """
         return self._short_paths.temporary_directory(policy)
 
     def release(self, directory: Path) -> None:

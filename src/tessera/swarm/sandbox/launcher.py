@@ -31,7 +31,7 @@ EXIT_POLLS_MAX: Final = 10  # while the backend's own processes exit
 
 
 class SandboxLauncher(Launcher):
-    """A launcher whose processes can use only the worktree, the toolchains and what `access` adds.
+    """Starts sandboxed processes, which can use only their worktree, installed tools and granted paths.
 
     Attributes:
         home: The home directory of the worktree's processes.
@@ -63,8 +63,8 @@ class SandboxLauncher(Launcher):
     def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
         """Start a sandboxed process.
 
-        The process can tamper with the worktree's files, so while it runs, Tessera's own git commands use a
-        private mirror of the worktree.
+        A sandboxed process could swap a file for a symbolic link while Tessera's unsandboxed git reads it. So
+        while the process runs, Tessera's git commands work on a private copy of the worktree.
         """
         process = super().start(argv, **options)
         self.worktree.mirror.use_during([strays.identity_of(process.pid)])
@@ -81,11 +81,11 @@ class SandboxLauncher(Launcher):
         return variables.inherited(env, requested) | {"HOME": str(self.home)}
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Return the `identities` of processes that a command left running, except the sandbox's helpers.
+        """Return the processes that a command left running, without the sandbox's own helper processes.
 
-        Helper processes normally exit just after the command, so this waits briefly for them. A helper stays
-        alive as long as any sandboxed process does, so Tessera's git keeps using its mirror until the helpers
-        are gone too.
+        If only helpers are left, wait briefly for them to exit. While any process in `identities` is alive,
+        Tessera's git commands work on a private copy of the worktree, which is safe from tampering but
+        slower.
         """
         everyone = list(identities)
         self.worktree.mirror.use_during(everyone)
@@ -96,10 +96,10 @@ class SandboxLauncher(Launcher):
         return servers
 
     def _needed_by(self, program: str, env: Mapping[str, str]) -> list[Path]:
-        """Return the paths that must be readable in the sandbox in order to run `program`.
+        """Return the extra paths that the sandbox must be able to read in order to run `program`.
 
-        The list is empty if `program` is found through `PATH` or is in Tessera's state directory, which
-        contains the worktree. Raise `OSError` if it does not exist.
+        None are needed for a program on `PATH` or in the worktree. Raise `OSError` if `program` does not
+        exist.
         """
         if os.sep not in program:
             if shutil.which(program, path=self._search_path(env)) is None:

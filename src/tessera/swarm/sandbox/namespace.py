@@ -4,7 +4,8 @@ A short-lived process creates the namespace and passes its file descriptors to t
 process has to stay running. The namespace exists as long as the worker holds those descriptors or any command
 is running in it.
 
-bubblewrap creates the namespace, because some systems let no other program create a user namespace.
+The short-lived process runs under bubblewrap. An unprivileged network namespace needs a user namespace, and
+some systems allow only bubblewrap to create those.
 """
 
 from __future__ import annotations
@@ -61,10 +62,10 @@ class Namespace:
 
 
 def _receive_descriptors(prefix: Sequence[str], families: Sequence[int]) -> list[int]:
-    """Create sockets inside a namespace. Return the namespace's file descriptors and the sockets'.
+    """Create sockets inside a network namespace, and return a list of file descriptors.
 
-    `prefix` is the command that creates or joins the namespace. The result has the user namespace, the
-    network namespace, and then one socket for each of `families`.
+    The list has the user namespace, the network namespace, and then one socket for each of `families`.
+    `prefix` is the command that creates or joins the two namespaces.
     """
     argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d}" for each in families)]
     ours, theirs = socket.socketpair()

@@ -128,7 +128,7 @@ class _Network:
         if PROXY in allowed.loopback:
             raise OSError(
                 f"cannot forward {PROXY} into the sandbox: the sandbox's HTTP proxy uses that port."
-                " Move your server to another port, and update `network` under [sandbox]"
+                " Run that service on another port, and update its entry in `network` under [sandbox]"
             )
         missing = {PROXY, *allowed.loopback} - self._listening
         if wanted := [each for each in missing if _family(each) == socket.AF_INET or _has_ipv6()]:

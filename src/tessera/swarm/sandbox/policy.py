@@ -66,8 +66,8 @@ class Policy:
     def grants(self) -> Iterator[tuple[Path, Mode]]:
         """Yield the policy as allow rules only, for backends such as Landlock that have no deny rules.
 
-        If a directory contains a more restricted path, its access cannot be granted as a whole. Its current
-        entries are granted one by one instead, skipping symbolic links.
+        An allow rule covers a whole directory tree. So a directory that contains a more restricted path is
+        split into one rule for each of its current entries, skipping symbolic links.
         """
         inside: dict[Path, set[Mode]] = {}  # the modes of the rules below each directory
         for path, mode in self.paths.items():

@@ -26,7 +26,10 @@ class ShortPaths:
         self._lock = threading.Lock()
 
     def holder(self, policy: Policy) -> Path:
-        """Return the directory with the symbolic link for `policy`'s worktree, creating both if needed."""
+        """Return a short-named directory that links to the temporary directory of `policy`'s worktree.
+
+        The directory and its symbolic link are created on first use.
+        """
         with self._lock:
             if (holder := self._holders.get(policy.directory)) is None:
                 sweep(PREFIX)
@@ -36,11 +39,11 @@ class ShortPaths:
         return holder.path
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short alias for the temporary directory `policy.temporary`."""
+        """Return a short path that leads to the sandbox's temporary directory through a symbolic link."""
         return self.holder(policy) / "private" / policy.temporary.name
 
     def release(self, directory: Path) -> None:
-        """Remove the short alias that was created for the worktree at `directory`."""
+        """Delete the symbolic link to the temporary directory of the worktree at `directory`."""
         with self._lock:
             if holder := self._holders.pop(directory, None):
                 holder.remove()

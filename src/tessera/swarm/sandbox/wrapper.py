@@ -32,8 +32,8 @@ _INSIDE: Final = ("/bin/sh", "-c", f'eval "${{{SCRIPT}:?the wrapper must pass it
 class Wrapper(Backend):
     """Runs each command through the user's `wrapper` command line, such as `docker run ...`.
 
-    The wrapper itself gets the worker's environment variables. The command inside gets its own, filtered
-    variables.
+    The wrapper itself gets the worker's environment. The sandboxed command gets only the variables that are
+    known to be harmless or are explicitly allowed.
     """
 
     name = "wrapper"
@@ -84,11 +84,14 @@ class Wrapper(Backend):
         ]
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short alias for `policy.temporary`, because Unix socket paths are limited in length."""
+        """Return a short path to the sandbox's temporary directory, for use as `TMPDIR`.
+
+        Programs create Unix sockets there, and a socket's path is limited to 107 bytes.
+        """
         return self._short_paths.temporary_directory(policy)
 
     def release(self, directory: Path) -> None:
-        """Remove the alias that `temporary_directory` created for the worktree at `directory`."""
+        """Remove the short path to the temporary directory of the worktree at `directory`."""
         self._short_paths.release(directory)
 
 
@@ -103,7 +106,7 @@ def _script(policy: Policy, env: Mapping[str, str]) -> Iterator[str]:
 
 
 def _expand(arguments: Sequence[str], grants: Sequence[tuple[Path, Mode]]) -> Iterator[str]:
-    """Expand the `{read}` and `{write}` placeholders in the wrapper's `arguments`.
+    """Expand `{read}` and `{write}` in the `arguments` of the user's sandbox command (`docker run ...`).
 
     An argument with `{read}` is repeated for each readable path in `grants`, and one with `{write}` for each
     writable path. Read-only system directories such as /usr are skipped.

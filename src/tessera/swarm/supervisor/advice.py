@@ -11,7 +11,10 @@ LINES_MAX: Final = 10  # for one list in a summary
 
 @dataclass(frozen=True)
 class Advice:
-    """Formats `tessera` commands. `store_flags` are the flags with which the user selected the store."""
+    """Formats the `tessera` commands that are suggested to the user as next steps.
+
+    `store_flags` are the flags with which the user selected the store. They are appended to each command.
+    """
 
     store_flags: tuple[str, ...] = ()
 

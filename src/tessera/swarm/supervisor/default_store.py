@@ -22,8 +22,8 @@ NAME: Final = "tessera.db"
 def find(checkout: Checkout, location: str) -> str:
     """Return where the store at `location` really is, without changing any files.
 
-    If `location` is the checkout's `tessera.db` and that symbolic link was deleted, return the real file in
-    the git directory. Otherwise return `location`.
+    The default store, `tessera.db`, is a symbolic link to a file in the git directory. If `location` is that
+    link and it has been deleted, return the file. Otherwise return `location`.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     is_link = "://" not in location and Path(location).parent.resolve() / Path(location).name == link
@@ -31,10 +31,10 @@ def find(checkout: Checkout, location: str) -> str:
 
 
 def link_if_default(checkout: Checkout, location: str, say: Callable[[str], object]) -> str:
-    """If `location` is the default store, make `tessera.db` a symbolic link into the git directory.
+    """Put the default store in the git directory, where `git clean` cannot delete it. Return its path.
 
-    Return the location that other processes should use, which stays valid if the link is deleted. If
-    `tessera.db` is already a regular file, it is left in place.
+    `tessera.db` in the checkout becomes a symbolic link to the store. If `location` is not the default store,
+    or `tessera.db` is already a regular file, nothing is moved and `location` is returned.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     if "://" in location or Path(location).parent.resolve() / Path(location).name not in (link, file):

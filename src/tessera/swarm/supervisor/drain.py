@@ -60,9 +60,10 @@ class Drain:
     def is_stuck(self) -> bool:
         """Return True if every remaining task is blocked or depends on a blocked task.
 
-        If failed dependencies block everything, return True immediately. Other problems, such as a failing
-        setup command, might get fixed, so those tasks are retried. They count as stuck only after 20 seconds,
-        and only when each has been retried in this run and was blocked again.
+        If failed dependencies block everything, return True immediately.
+
+        A task that is blocked by something fixable, such as a failing setup command, keeps being retried. It
+        counts as stuck once it has been retried in this run and at least 20 seconds have passed.
         """
         now_us = self._runtime.elapsed_us()
         if now_us < self._poll_at_us:
@@ -87,9 +88,10 @@ class Drain:
         return blocked <= self._still_blocked and not self._waits_for_other_queues()
 
     def _only_blocked(self) -> set[str]:
-        """Return the ids of the tasks that are blocked by a problem, if nothing else can make progress.
+        """Return the ids of the blocked tasks, or an empty set if the swarm can still make progress.
 
-        Return an empty set if any other task can run or is waiting for an answer.
+        A task is blocked by, for example, a failing setup command. Progress is possible if any other task can
+        run or is waiting for a person's answer.
         """
         blocked = {
             question.task_id
@@ -113,7 +115,7 @@ class Drain:
     def _awaits_answer(self) -> bool:
         """Return True if a task is waiting for a person's answer.
 
-        Tasks that are waiting only because a dependency has failed do not count.
+        Tessera's own questions about failed dependencies do not count.
         """
         queues = [queue for queue in self._queues if self._store.backlog(queue).parked]
         found = self._monitor.read() if queues else []

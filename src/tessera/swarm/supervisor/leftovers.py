@@ -96,9 +96,9 @@ def delete_merged(repository: Repository, target: str) -> None:
 
 
 def delete_landed(store: Tessera, repository: Repository, tasks: Iterable[UserTask]) -> None:
-    """Delete the local branches of `tasks` that have been merged.
+    """Delete the local branches of those `tasks` that the store reports as merged.
 
-    This covers branches that another machine squashed or rebased, which git does not recognize as merged.
+    Unlike `delete_merged`, this also finds squashed or rebased branches, which git does not see as merged.
     """
     landed = _by_branch_name(task for task in tasks if task.status is Status.LANDED)
     for branch in repository.checkout.task_branches():
@@ -142,7 +142,8 @@ def _unmerged_branches(
 ) -> Iterator[str]:
     """Yield a report line for each unmerged branch, with its size and a `git diff` command.
 
-    The lines never suggest `git merge`, because that would bypass the hooks and the check.
+    The lines never suggest `git merge`, because that would bypass the commit hooks and the merge queue's
+    tests.
     """
     by_commit = {commit: branch for branch, commit in branches.items()}
     if 1 < len(by_commit) <= PAGE_MAX:  # omit branches that are part of another one

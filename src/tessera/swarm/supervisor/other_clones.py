@@ -16,7 +16,7 @@ from tessera.swarm.supervisor import parts
 
 
 def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str]:
-    """Return the locations (`HOST:CHECKOUT`) of other swarms that hold a valid lease in these queues."""
+    """Return the other clones that are running a task from `queues`, as `HOST:CHECKOUT` strings."""
     names, now = {*queues, *map(landing_tasks.queue_for, queues)}, store.counts().as_of
     busy = (
         worker.worker
@@ -27,7 +27,7 @@ def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str
 
 
 def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) -> set[str]:
-    """Return the locations of other swarms that have claimed or finished tasks since a time."""
+    """Return the other clones that claimed or finished a task after `since`, as `HOST:CHECKOUT` strings."""
     recent = (
         task.worker
         for queue in queues
@@ -38,7 +38,7 @@ def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) 
 
 
 def explanation(locations: Iterable[str]) -> str:
-    """Return the message that swarms at `locations` use the same queues without a shared remote."""
+    """Build a warning that other clones (`locations`) use the same queues without a shared remote."""
     return (
         f"another clone ({', '.join(sorted(locations))}) is working on the same queues. Without a remote,"
         f' each clone would get only a part of the work. Set push = "origin" under [landing] in the {FILE} of'

@@ -86,8 +86,8 @@ def web_ui(swarm: Swarm, env: Mapping[str, str]) -> list[str]:
 def needs_wake_service(swarm: Swarm, root: Path, env: Mapping[str, str], runtime: Runtime) -> bool:
     """Return True if this swarm should start the wake service, which sends prompts to idle agents.
 
-    That is the case if the swarm has live (interactive) sessions, the repository is registered with the gita
-    multi-repository tool, and no wake service is running yet.
+    It is needed if the swarm has interactive agents, no wake service is running yet, and the repository is
+    registered with gita (a multi-repository tool whose registry the wake service uses).
     """
     registry = gita_registry.Registry(gita_registry.registry_path(env), runtime)
     if any(block.live for block in swarm.agents) and registry.name_of(root) is not None:
@@ -121,8 +121,8 @@ def is_own(worker: str, root: Path) -> bool:
 def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
     """Return the other `[[agents]]` blocks that share a queue with `block`.
 
-    The worker for `block` may claim a task that one of their agents started, so it must be able to resume
-    that agent's conversation. Blocks with live sessions or plain commands are excluded.
+    The worker for `block` may claim a task that another block's agent started, and must then resume that
+    conversation. Blocks that set `live` or `command` are excluded, because they cannot resume conversations.
     """
     if block.live or block.program is None:
         return ()

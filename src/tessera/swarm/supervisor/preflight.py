@@ -1,4 +1,7 @@
-"""Before any agent starts, verify that setup, the check and commits work on the target branch."""
+"""Test the repository before any agent starts.
+
+Fetch the target branch, try signing a commit, and run the configured `setup` and `check` commands.
+"""
 
 from __future__ import annotations
 
@@ -142,7 +145,10 @@ class Preflight:
             self._say("commits are signed")
 
     def _check(self, commit: str, should_stop: Callable[[], bool]) -> None:
-        """Run the setup and check commands on `commit`, unless it already passed with the same settings."""
+        """Run the `setup` and `check` commands in a fresh worktree of `commit`.
+
+        Skip them if this commit has already passed with the same settings.
+        """
         repository, workspace = self._repository, self._workspaces.settings
         landing, target = repository.landing, repository.target
         record = repository.clone.state / _PASSED
@@ -171,15 +177,17 @@ class Preflight:
             file.write(digest)
 
     def _explain(self, failure: CheckFailure) -> None:
-        """Raise `InvalidRequest` for a failed setup or check.
+        """Report a failed preflight run, as an error or as a warning.
 
-        A failed check only prints a warning, unless `preflight = "require"` is set.
+        A failed `setup` command always raises `InvalidRequest`. A failed `check` command raises it only with
+        `preflight = "require"`, and otherwise prints a warning.
         """
         target = self._repository.target
         if failure.in_setup:
             raise InvalidRequest(
                 f"no agent was started, because {failure.output}\nFix `setup` under [workspace] in {FILE}."
-                f" It runs in a fresh worktree of {target}, with only the committed files and those in `copy`"
+                f" The command runs in a fresh worktree of {target}, which has only committed files and the"
+                " files that the `copy` setting selects"
             )
         shortened = replace(failure, output=last_lines(failure.output, OUTPUT_CHARS_MAX))
         text = "\n".join(filter(None, (shortened.describe(target), self._likely_cause(failure))))

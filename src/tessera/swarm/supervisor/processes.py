@@ -31,7 +31,10 @@ _WORKER: Final = (sys.executable, "-P", "-m", "tessera.swarm.supervisor.worker_p
 
 
 class Part:
-    """One supervised process. It is restarted with exponential backoff, and never outlives this process."""
+    """A child process of `tessera up`, restarted with exponential backoff whenever it exits.
+
+    The child is killed if `tessera up` dies.
+    """
 
     def __init__(
         self, name: str, argv: Sequence[str], env: Mapping[str, str], runtime: Runtime, stdin: bytes = b""
@@ -149,7 +152,7 @@ class Signals:
             signal.signal(number, handler)
 
     def any_arrived(self) -> bool:
-        """Return True if a signal has asked the swarm to exit, either now or after its running tasks."""
+        """Return True if a signal has asked the swarm to stop, or to finish its running tasks and exit."""
         return self.finish or self.stop.is_set()
 
     @contextmanager

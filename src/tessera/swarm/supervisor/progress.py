@@ -113,7 +113,7 @@ class OpenQuestions:
         self._reported: set[str] = set()
 
     def report_new(self) -> None:
-        """Print the open questions of running agents that have not been printed yet."""
+        """Print each new question from a running agent. A question is printed only once."""
         for queue in self._queues:
             for asked in blockers.all_open_questions(self._store, queue):
                 if (

@@ -1,7 +1,7 @@
 """Load the user's tasks for the summary that is printed when a swarm stops.
 
-This adds pull request and issue details to what `task_status` returns. They need extra queries for each task,
-which would be too slow for `task_status`, because that is polled frequently.
+This extends the results of `task_status` with pull request and issue details. It is a separate module because
+the details cost extra queries per task, and `task_status` is polled frequently.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     """Return the user's tasks in a queue, each with its open pull request, if any.
 
-    A stopped task whose issue was closed or started over gets the status `CANCELLED` or `REPLACED`.
+    A task that was created from an issue and ended without merging can get a different status: `CANCELLED` if
+    the issue was closed or unassigned, or `REPLACED` if the issue also has a newer task.
     """
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, map(_issue_and_generation, tasks))))

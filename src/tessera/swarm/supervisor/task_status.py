@@ -1,4 +1,4 @@
-"""Work out the status of the user's tasks, using only the public API so that every store works."""
+"""Work out the status of the user's tasks, through the public API of a local or remote store."""
 
 from __future__ import annotations
 
@@ -71,8 +71,7 @@ def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
 def _snapshot(store: Tessera, queue: str, landings: str) -> Snapshot[FoundTask]:
     """Load all tasks of `queue` and of its merge queue, `landings`.
 
-    Tasks are read in pages. Only the merge tasks that ended without merging need an extra query each, for
-    their outcome.
+    The snapshot also includes the outcome of each merge task that finished without merging its branch.
     """
     queues = (queue, landings)
     members = {task.task_id: task for name in queues for task in find_all(store, name)}

@@ -24,7 +24,7 @@ def clear(
     tasks: Iterable[UserTask],
     say: Callable[[str], object],
 ) -> None:
-    """Remove the settings, the worktrees, the private clone and merged branches.
+    """Remove `swarm.toml`, the worktrees, Tessera's private clone and merged task branches.
 
     Unmerged work stays on its branch, and the store at `location` stays too. `say` receives a line for each
     branch or worktree that is kept.

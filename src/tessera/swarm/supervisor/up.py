@@ -56,9 +56,10 @@ class RunningSwarm:
     ) -> None:
         """Set up the swarm and create any missing queues, without starting a process.
 
-        `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`. Raise
-        `InvalidRequest` if another clone is working on the same queues and `push` is not set under
-        `[landing]`.
+        `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`.
+
+        Raise `InvalidRequest` if another clone is working on the same queues with no shared remote (`push`
+        under `[landing]`). Each clone would then get only part of the work.
         """
         landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
         self._repository = repository
@@ -91,8 +92,8 @@ class RunningSwarm:
 
         With `drain`, also stop when there is nothing left to do.
 
-        Return True if no task is unfinished and none has failed. A failure from before this run counts only
-        if the task's id is in `listed`. Raise `InvalidRequest` if the preflight checks fail.
+        Return False if any task is unfinished or has failed. Failures from before this run are ignored,
+        except for the task ids in `listed`. Raise `InvalidRequest` if the preflight checks fail.
         """
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
@@ -138,8 +139,8 @@ class RunningSwarm:
                 )
             except (Forbidden, ScopeDenied):
                 raise InvalidRequest(
-                    f"this API key cannot find or create the queue {queue}. If the queue does not exist yet,"
-                    " run `tessera up` once with an admin key. Otherwise, use a key that covers this queue"
+                    f"cannot find or create the queue {queue} with this API key. Run `tessera up` once with"
+                    " an admin key to create the queue, or use a key that has access to it"
                 ) from None
 
     def _services(self, env: Mapping[str, str]) -> list[Part]:
@@ -180,10 +181,10 @@ class RunningSwarm:
         return False
 
     def _has_polled(self) -> bool:
-        """Return True if `--drain` need not wait any longer for the forge (such as GitHub) to be polled.
+        """Return True if `--drain` may stop, as far as polling the forge (such as GitHub) is concerned.
 
-        That is the case if no forge is polled, if the latest poll is up to date with the tasks in the store,
-        or if polling keeps failing.
+        A poll can create new tasks, so `--drain` waits for a poll that has seen the tasks' latest state. It
+        does not wait if there is no forge, or if polling keeps failing.
         """
         queues = self._swarm.queues
         if not self._polls:

@@ -21,7 +21,7 @@ _PLAIN_NAME: Final = re.compile(r"\w[\w.-]*")  # not a path, an assignment or ot
 def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
     """Raise `InvalidRequest` if an agent program or command that `swarm` uses is not installed.
 
-    Missing Agent Client Protocol adapters (npm packages) are installed.
+    If a program needs an Agent Client Protocol adapter (an npm package), this installs the adapter.
     """
     for block in filter(None, (*swarm.agents, swarm.review.agent)):
         if block.live:
@@ -49,9 +49,10 @@ def require_forge(swarm: Swarm, env: Mapping[str, str], say: Callable[[str], obj
 
 
 def require_agents_for(tasks: Sequence[PlannedTask], swarm: Swarm) -> None:
-    """Raise `InvalidRequest` if no agent accepts the effect class (allowed side effects) of a task.
+    """Raise `InvalidRequest` if any of `tasks` has no agent that is allowed to run it.
 
-    Only the agents on that task's queue count.
+    An agent may run a task if it works on the task's queue and its `effect_classes` setting includes the
+    task's level of side effects, such as `write-repo`.
     """
     for task in tasks:
         blocks = [block for block in swarm.agents if task.request["queue"] in block.all_queues]
@@ -59,9 +60,8 @@ def require_agents_for(tasks: Sequence[PlannedTask], swarm: Swarm) -> None:
         if not any(effect in (block.effect_classes or EFFECT_CLASSES) for block in blocks):
             raise InvalidRequest(
                 f"{task.item.place}: no agent in {FILE} takes tasks of the effect class {effect!r}:"
-                f" {task.item.label}. The effect class is the side effects that a task may have. End the"
-                " task's line with another class, such as `effect=write-repo`, or change `effect_classes`"
-                " under [[agents]]"
+                f" {task.item.label}. Add that class to `effect_classes` under [[agents]], or change the"
+                " task's allowed side effects by ending its line with, for example, `effect=write-repo`"
             )
 
 

@@ -1,7 +1,7 @@
 """The API key with which the user signs in to a swarm's web UI. It is renewed before it expires.
 
-It is an admin key, so it is kept in the state directory, away from anything that reads or copies the
-repository. `.tessera/key` is a symbolic link to it.
+This is an admin key, so it is stored outside the repository, in Tessera's state directory. The checkout has
+only a symbolic link to the key, `.tessera/key`, so copying the repository does not copy the secret.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def shown_path(checkout: Checkout) -> Path:
 
 
 def exists(checkout: Checkout) -> bool:
-    """Return True if a web UI key has been issued for this checkout."""
+    """Return True if `tessera up` has saved a web UI key file for `checkout`."""
     directories = (state_directory.find(checkout), checkout.root / CONTROL_DIRECTORY)
     return any((directory / FILE).exists() for directory in directories if directory)
 

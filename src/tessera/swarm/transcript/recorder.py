@@ -118,7 +118,7 @@ class Recorder:
 
 
 class Stream:
-    """A text that is recorded as it arrives, as consecutive entries with the same kind and label."""
+    """Records text that arrives in chunks, such as a command's output, as transcript entries."""
 
     def __init__(self, recorder: Recorder, template: NewTranscriptEntry, file: IO[Any] | None) -> None:
         self._recorder = recorder
@@ -133,7 +133,7 @@ class Stream:
         self.close()
 
     def write(self, text: str, omitted_bytes: int = 0) -> None:
-        """Add text. `omitted_bytes` is the size of what the caller has left out before it."""
+        """Append `text`. If the caller dropped text just before it, `omitted_bytes` is the gap's size."""
         with self._recorder._lock:
             if omitted_bytes:
                 self._buffer.skip(omitted_bytes)

@@ -36,8 +36,8 @@ def of(context: Context) -> Recorder:
 def attempt(context: Context, secrets: Iterable[str]) -> Iterator[Recorder]:
     """Context manager that records the transcript of a task attempt.
 
-    Leaving the `with` block waits for the store. To avoid blocking the event loop, async code should first
-    run `finish` in a thread.
+    Leaving the `with` block blocks until the remaining entries are saved. Async code should first call
+    `recording.finish(context)` in a thread, so that the event loop is not blocked.
     """
     recorder = _by_attempt[context] = Recorder(context.append_transcript, secrets)
     token = _current.set(recorder)
@@ -56,7 +56,10 @@ def finish(context: Context) -> None:
 
 @contextmanager
 def shared_by(contexts: Sequence[Context]) -> Iterator[None]:
-    """Context manager that sends transcript entries to all `contexts`, not to the current attempt."""
+    """Context manager that records the same entries in the transcripts of several tasks.
+
+    Inside the `with` block, `current()` writes to the transcript of each task in `contexts`.
+    """
     first, *others = map(of, contexts)
     token = _current.set(first)
     try:

@@ -111,13 +111,18 @@ def size_of(text: str) -> int:
 def _plain(text: str) -> str:
     """Remove terminal escape sequences, NUL characters and invalid Unicode from `text`.
 
-    An escape sequence in the middle of a secret would defeat redaction. The others cannot be stored.
+    An escape sequence in the middle of a secret would defeat redaction. NUL characters and invalid Unicode
+    cannot be stored.
     """
     return strip_escapes(text).replace("\0", "").encode(errors="replace").decode()
 
 
 def _unread(raw: str, plain: str, start: int) -> str:
-    """Return `plain[start:]`, followed by the escape sequence at the end of `raw` if that is incomplete."""
+    """Return the text to keep in the buffer for the next call of `take`.
+
+    `raw` is the text as written, and `plain` has its escape sequences removed. The result is `plain[start:]`.
+    If `raw` ends in the middle of an escape sequence, that fragment is kept too.
+    """
     _, escape, rest = raw[-100:].rpartition("\x1b")
     is_incomplete = escape and not strip_escapes(f"{escape}{rest}m").endswith("m")
     return plain[start:].removesuffix(escape) + escape + rest if is_incomplete else plain[start:]

@@ -36,8 +36,8 @@ _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared
 def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[str]:
     """Return the arguments that make an agent program trust `worktree` as much as the user's checkout.
 
-    They reuse the user's answer to Codex's trust dialog. Claude Code has no such option, so it asks once for
-    each worktree.
+    Only Codex has such arguments. Its trust level for the checkout is read from the user's Codex settings.
+    For other agent programs the list is empty.
     """
     level = _codex_trust_level(checkout) if program == CODEX.name else None
     if level is None:
@@ -49,8 +49,8 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
 def copy(repository: Repository, worktree: Worktree) -> None:
     """Copy the user's untracked Claude Code settings into a worktree, and keep them out of commits.
 
-    `CLAUDE.md` and `.mcp.json` are written to Tessera's state directory instead. That is a parent of every
-    worktree, so Claude Code finds them there.
+    `CLAUDE.md` and `.mcp.json` are written to Tessera's state directory instead. Claude Code searches parent
+    directories for these files, and all worktrees are inside the state directory.
     """
     checkout, state = repository.checkout, repository.clone.state
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
@@ -92,8 +92,9 @@ def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
 def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any]:
     """Return the content for a worktree's `.claude/settings.local.json`.
 
-    It combines the checkout's own file with the user's MCP server approvals from `~/.claude.json`. If the
-    user trusts the checkout, the permissions that `.claude/settings.json` grants are added too.
+    The content is the same file from the user's checkout, plus the MCP server approvals in `~/.claude.json`.
+    If the user has accepted Claude Code's trust dialog for the checkout, the permissions from
+    `.claude/settings.json` are added too.
     """
     settings = _read_json(_main_checkout(checkout) / _LOCAL_SETTINGS)
     project = _claude_project(checkout)
@@ -113,8 +114,8 @@ def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any
 def _instructions(root: Path, state: Path, tracked: set[str]) -> Iterator[bytes]:
     """Yield the content of the `CLAUDE.md` files that a worktree would otherwise miss.
 
-    These are the untracked ones in the checkout `root` and those in its parent directories, topmost directory
-    first.
+    Files in the parent directories of the checkout `root` come first, from the top down. Untracked files in
+    `root` itself come last.
     """
     for directory in (*reversed(root.parents), root):
         if state.is_relative_to(directory) or directory == Path.home():

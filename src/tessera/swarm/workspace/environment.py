@@ -30,9 +30,10 @@ _REFERENCE: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(?::-([^
 def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
     """Return this process's environment, adjusted for a worktree of the checkout at `root`.
 
-    If `has_setup` is True, a setup command installs the worktree's own dependencies. The user's virtual
-    environment is then deactivated, and paths into the checkout are redirected to the worktree. Otherwise
-    these are kept, because commands need the tools installed in the checkout.
+    If `has_setup` is True, the worktree installs its own dependencies. The user's virtual environment is then
+    deactivated, and variables such as `PATH` are redirected from the checkout to the worktree.
+
+    Without a setup command, the worktree uses the tools that are installed in the checkout.
     """
     env = {name: value for name, value in os.environ.items() if not _GIT_LOCATIONS.fullmatch(name)}
     if has_setup:

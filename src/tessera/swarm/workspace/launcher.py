@@ -198,9 +198,10 @@ class Launcher:
         return dict(env)
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Return which leftover processes (`PID:START` strings) count as the command's background servers.
+        """Filter the processes (`PID:START` strings) that a setup command left running in the background.
 
-        By default all of them count. Subclasses can exclude their own helper processes.
+        The result is tracked as the worktree's servers. Subclasses override this to drop their own helper
+        processes.
         """
         return tuple(identities)
 
@@ -223,7 +224,8 @@ def _wait(process: ChildProcess, timeout: float, should_stop: Callable[[], bool]
 def _reap_after_group(process: ChildProcess) -> None:
     """Wait until the process group of `process` is empty, then reap `process`.
 
-    Until it is reaped, the whole group is killed if the Tessera process exits.
+    If Tessera exits, it kills the process group of each child that it has not reaped. Delaying the reaping
+    therefore ensures that background processes do not outlive Tessera.
     """
     while members := strays.in_group(process.pid):
         while any(map(strays.is_alive, members)):

@@ -47,10 +47,11 @@ def marks(worktree: Path | str) -> dict[str, str]:
 
 
 def in_scope(worktree: Path, scope: str) -> list[str]:
-    """Return a worktree's running processes that are tagged with `scope`, as `PID:START` strings.
+    """Return a worktree's processes whose `TESSERA_WORKTREE_SCOPE` variable equals `scope`.
 
-    The tag is the environment variable `TESSERA_WORKTREE_SCOPE`. It identifies one run of a command, or the
-    setup command's servers.
+    Each run of a command gets a unique scope. The setup command gets the scope `SERVERS`, because it may
+    leave background processes such as a database. Each process is returned as `PID:START` (id and start
+    time).
     """
     return _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) == scope)
 
@@ -76,7 +77,7 @@ def end_scope(worktree: Path, scope: str, also: Collection[str] = ()) -> None:
 def detached_from(leader: int) -> set[str]:
     """Return the descendants of the session leader `leader` that have left its Unix session.
 
-    Each is returned as a `PID:START` string.
+    Each is returned as a `PID:START` string (process id and start time).
     """
     found = set()
     with suppress(psutil.Error):
@@ -96,7 +97,7 @@ def end_detached_from(leader: int, spared: Collection[str]) -> None:
 
 
 def end_of_worktree(worktree: Path | str) -> None:
-    """Terminate a worktree's processes, whichever Tessera process started them.
+    """Terminate a worktree's processes, including those started by other Tessera workers.
 
     Background servers that the setup command started are left running.
     """
@@ -104,10 +105,9 @@ def end_of_worktree(worktree: Path | str) -> None:
 
 
 def end_of_dead_owners(directory: Path) -> int:
-    """Terminate the worktree processes that were started by a Tessera process that has since exited.
+    """Terminate the processes that dead Tessera workers left running in worktrees below `directory`.
 
-    Only worktrees below `directory` are considered. Servers started by the setup command are included. Return
-    the number of processes terminated.
+    This includes servers that a setup command started. Return the number of processes terminated.
     """
 
     def is_orphan(env: Mapping[str, str]) -> bool:
@@ -122,9 +122,9 @@ def identity_of(pid: int) -> str:
 
 
 def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
-    """Return the running worktree processes for which `matches(environment)` is True.
+    """Return the processes whose environment has `TESSERA_WORKTREE` and satisfies `matches`.
 
-    Each is returned as a `PID:START` string.
+    Each is returned as a `PID:START` string (process id and start time).
     """
     found = (identity_of(pid) for pid, env in _environments() if WORKTREE in env and matches(env))
     return list(filter(is_alive, found))

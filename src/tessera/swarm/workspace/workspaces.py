@@ -123,7 +123,7 @@ class Workspaces:
         """Set up a worktree: reserve ports, link caches, copy ignored files and run the setup command.
 
         The setup command gets the additional variables in `env`. Files that setup creates are kept out of
-        commits, but existing uncommitted changes can still be committed.
+        commits.
 
         A worktree that is already set up is left alone, unless `again` is true, the settings have changed, or
         a server that the setup command started has stopped. Teardown runs before setup is repeated.
@@ -145,9 +145,9 @@ class Workspaces:
             raise SetupFailed(f"cannot prepare the worktree {worktree.path}: {error}") from error
 
     def release(self, worktree: Worktree) -> None:
-        """Run teardown if setup has run, terminate all processes, and free the ports. The worktree stays.
+        """Stop a worktree's processes, run its teardown command and free its ports, but keep its files.
 
-        Problems are reported as warnings.
+        Teardown runs only if setup has run. Problems are reported as warnings.
         """
         self.launcher(worktree).end_processes()
         try:
@@ -169,7 +169,11 @@ class Workspaces:
         recording.current().redactor.add(found)
 
     def _is_current(self, preparation: _Preparation) -> bool:
-        """Return True if setup succeeded with the current settings and its servers are still running."""
+        """Return True if a worktree's earlier setup is still valid and need not be repeated.
+
+        Setup must have succeeded with the current settings, and any background processes that it started must
+        still be running.
+        """
         if (preparation.settings, preparation.sandbox) != (self._digest, self.sandbox_settings):
             return False
         if preparation.servers:  # they end with their owner, so those of another process are not reliable
@@ -220,7 +224,11 @@ class Workspaces:
         (worktree.git_dir / _PREPARATION).unlink(missing_ok=True)
 
     def _run_teardown(self, worktree: Worktree, command: str, preparation: _Preparation) -> None:
-        """Run the teardown command. If the worktree was sandboxed, run it in a sandbox or not at all."""
+        """Run a worktree's teardown command.
+
+        If setup ran in a sandbox, teardown must too. If that sandbox is unavailable, skip teardown with a
+        warning.
+        """
         try:
             sandbox = self.sandbox or Sandbox.open(preparation.sandbox, self._say)
         except SandboxUnavailable as error:
