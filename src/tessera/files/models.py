@@ -17,8 +17,8 @@ OCTETS = names.OCTETS
 class PutBlob(Model, frozen=True):
     """A request to store a blob. The content is sent separately.
 
-    When an exported store is imported, `for_object` is set if the blob is the content of a file in a bucket
-    (an object). Such a blob is deleted by the retention policy once no object uses it.
+    `for_object` marks the blob as the content of a file in a bucket (an object), and is set when importing an
+    export. The retention policy deletes such a blob once no object uses it.
     """
 
     for_object: bool = False

@@ -20,9 +20,9 @@ SIDECARS = ("-wal", "-shm", "-journal")  # suffixes of the files that SQLite kee
 
 @contextmanager
 def translate_os_errors() -> Iterator[None]:
-    """Convert `OSError` to `Unavailable` with `definite=True`, which promises that nothing changed.
+    """Convert `OSError` to an `Unavailable` error that tells the caller that nothing was changed.
 
-    So use this only around code that writes to temporary files, or does not write at all.
+    Use this only around code that writes to temporary files, or does not write at all.
     """
     try:
         yield
@@ -90,7 +90,7 @@ class StoreFiles:
     """
 
     def __init__(self, path: str) -> None:
-        """Record the identities of the files. The store must be open, so that all of them exist."""
+        """Record the inodes of the database, -wal and -shm files. The store must be open, so they exist."""
         self._names = [path, f"{path}-wal", f"{path}-shm"]
         self._held = [identity(name) for name in self._names]
 
@@ -132,9 +132,10 @@ def directory_of(file: str) -> Path:
 
 
 def move_into_place(name: str, file: str, *, replace: bool) -> None:
-    """Rename the file `name` to `file`, and make the rename durable. The caller syncs its contents.
+    """Rename the file `name` to `file`, and make the rename durable.
 
-    With `replace=False`, raises `InvalidRequest` if `file` exists, even if it appeared a moment ago.
+    The file's contents must already be synced to disk. With `replace=False`, raises `InvalidRequest` if
+    `file` exists, even if it appeared a moment ago.
     """
     if replace:
         os.replace(name, file)

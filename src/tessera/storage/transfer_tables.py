@@ -97,7 +97,7 @@ def after(table: Table, start: Row | None, placeholder: Callable[[int], str]) ->
 
 
 class BaseEndpoint(ABC):
-    """The base class of a store move's source and target, with the queries that all databases share."""
+    """The base class for a database that `tessera migrate-store` copies from or to."""
 
     _META_TEXT = "value"  # the column of the `meta` table that holds text
 
@@ -106,7 +106,7 @@ class BaseEndpoint(ABC):
         return self._scalar(f"select count(*) as rows from {table.name}")
 
     def kept(self, table: Table, row: Row) -> Row:
-        """Return a row as this database would store it. By default, it is unchanged."""
+        """Return `row` unchanged. Override this if the database alters values, as by removing NUL."""
         return row
 
     @abstractmethod
@@ -157,14 +157,14 @@ class Target(_Store, Protocol):
     """The destination of a copy. It cannot be opened as a store until the copy is complete."""
 
     def begin(self, identity: str) -> bool:
-        """Prepare to receive a copy of a store. `identity` is the source's id and current state.
+        """Prepare to receive a copy of a store. Return True if an interrupted copy can be resumed.
 
-        Returns True if an interrupted copy with the same `identity` can be resumed. Any other partial copy is
-        discarded.
+        `identity` is a fingerprint of the source store, which changes whenever the store does. A partial copy
+        with a different fingerprint is discarded.
         """
 
     def clear(self) -> None:
-        """Discard the copied data, but keep the incomplete-copy marker."""
+        """Discard the rows copied so far. The database stays marked as an unfinished copy."""
 
     def last(self, table: Table) -> Row | None:
         """Return the key of the last copied row, or None."""
@@ -179,7 +179,7 @@ class Target(_Store, Protocol):
         """Run the SQL statement named `statement` once per parameter set, atomically."""
 
     def look(self, query: Verb, *args: Any) -> Any:
-        """Run the read-only operation `query` on this database, even though the copy is incomplete."""
+        """Run the read-only operation `query` on the rows that have been copied into this database so far."""
 
     def finish(self) -> None:
         """Mark the copy as complete, so that it can be opened as a store."""

@@ -51,15 +51,14 @@ class BaseKeeper:
     def make_topic(self) -> MadeTopic:
         """Create a topic (a public, ordered message log), for example on the Hedera network.
 
-        Each role in a workspace has one topic. When workers claim a task through a topic, the order of their
-        messages decides who gets it.
+        Workers can claim a task by posting to a topic. The order of their messages decides who gets it.
         """
         return MadeTopic(run_steps(self._log.make_topic(), self._engine, OWNER))
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> TopicsVerified:
-        """Check that the store's claim winners match the public message logs (topics) that decided them.
+        """Check that tasks claimed through a public message log (a topic) went to the right workers.
 
         Checks the topic `topic_id`, or all topics if it is None. If `mirror` is given, messages are read from
         that Hedera mirror node (read API).
@@ -195,7 +194,10 @@ def _check_backup_paths(path: str, file: str, force: bool) -> None:
     if not force:
         store_files.require_absent(file)
     if any(os.path.lexists(file + suffix) for suffix in store_files.SIDECARS):
-        raise InvalidRequest(f"{file} has been used as a store and may still be in use: choose another file")
+        raise InvalidRequest(
+            f"cannot overwrite {file}: it has been used as a store and may still be in use; "
+            "choose another file"
+        )
 
 
 def _check_restore_paths(path: str, file: str, force: bool) -> None:

@@ -103,7 +103,7 @@ def restore(
 
 
 def doctor(url: str, runtime: Runtime) -> Diagnosis:
-    """Check the Cloudflare Worker, the schema, and for expired leases or late tasks. Read-only."""
+    """Check a D1 store's connection, schema and queues. Changes nothing."""
     database = Database(url, runtime)
     try:
         advice, times = list(_check_schema(database)), None

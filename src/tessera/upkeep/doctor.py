@@ -212,7 +212,10 @@ def _check_clock(times: TimeFigures) -> Iterator[Advice]:
 
 
 def late(times: TimeFigures) -> Iterator[Advice]:
-    """Report expired leases and late tasks, and whether the reaper (their cleanup job) keeps up."""
+    """Report expired leases and delayed tasks that are past due but have not been processed.
+
+    Also reports whether the reaper, the background job that processes them, is keeping up.
+    """
     ago = times.reaped_seconds_ago
     last_run = "has never run" if ago is None else f"last ran {int(ago)} s ago"
     overdue = False

@@ -210,8 +210,8 @@ class TranscriptLine(Model, frozen=True, tag="transcript"):
 class StepEntry(Model, frozen=True, tag="step"):
     """A durable step: a call within a task whose result is recorded, so that retries skip it.
 
-    `output_json` and `detail_json` hold JSON as strings, so that tools that process the export cannot alter
-    it.
+    `output_json` and `detail_json` are JSON encoded as strings, so that tools such as `jq` do not reformat
+    them.
     """
 
     task_id: KnownId
@@ -276,7 +276,10 @@ class EditEntry(Model, frozen=True, tag="edit"):
 
 
 class RemovedReceipt(Model, frozen=True):
-    """The receipt of a removed task's result. `sha256` is null for a task that ended without a result."""
+    """Proof of how an attempt at a task ended, kept after retention has deleted the task.
+
+    `sha256` is the hash of the submitted result, or null if the task ended without one.
+    """
 
     fencing_token: Count
     state: State
@@ -335,7 +338,7 @@ class InstructionsEntry(Model, frozen=True, tag="instructions"):
 
 
 class PauseEntry(Model, frozen=True, tag="pause"):
-    """A timed pause of a queue, a kind or a resource."""
+    """A timed pause that holds back a queue's tasks, or only those of one `kind` or `resource`."""
 
     queue: Name
     kind: Name | None
@@ -371,10 +374,7 @@ class ItemEntry(Model, frozen=True, tag="item"):
 
 
 class FeedHeadEntry(Model, frozen=True, tag="feed_head"):
-    """Records that a feed skipped some cursors after its last item. Restoring a backup causes such a gap.
-
-    `follows` is the cursor of the last item. `cursor` is the value that the feed's counter jumped to.
-    """
+    """A marker for a gap in a feed's cursors after its last item, as left by restoring a backup."""
 
     feed: Name
     cursor: Version
@@ -436,9 +436,9 @@ def conflict_name(entry: Sequenced) -> str:
 
 
 def references(entry: Entry) -> set[str]:
-    """Return the ids of the tasks that an entry refers to.
+    """Return the ids of the tasks that an entry (a line of an export file) refers to.
 
-    For an entry of a record, feed or object, return the name of that record, feed or object instead.
+    If the entry describes a record, feed or object, return its name instead.
     """
     if isinstance(entry, Sequenced):
         return {conflict_name(entry)}

@@ -3,8 +3,8 @@
 One event does not always determine a task's state: a new task is ready or waiting, and a submit either
 completes the task or fails the attempt. The audit therefore tracks a set of possible states for each task.
 
-Retention may have removed events. The number of missing sequence numbers must then equal the number of
-removed events. If a task's first event was removed, the task is checked against its remaining events.
+Retention may have removed events, and the store counts how many. The gaps in the sequence numbers must add up
+to that count. If a task's first event was removed, the task is checked against its remaining events.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _BIT = {name: 1 << position for position, name in enumerate(_AUDIT_STATES)}
 
 
 def _rules() -> dict[int, tuple[int, int]]:
-    """Map each event type to two bit masks: the possible task states before and after the event."""
+    """Map each event type to the task states that are possible before and after it, as bitmasks."""
     rules: dict[str, tuple[int, int]] = {}
     for (before, after), events in TASK.items():
         source = _BIT[_NOTHING if before is None else STATES[before]]
@@ -52,7 +52,7 @@ _MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # dead-lettering a ready task
 class _History(Struct, gc=False):
     """What the audit knows about one task from its events and results.
 
-    This includes the states that the task could be in, and how often it was claimed, failed or was parked.
+    This includes the task's possible states and its numbers of claims, failures and waits for input.
     """
 
     possible: int = _BIT[_NOTHING]
@@ -110,15 +110,15 @@ class Audit:
             yield from self._apply(item, event, self._tasks.setdefault(event.serial, _History()))
 
     def gaps(self) -> Iterator[tuple[str, str]]:
-        """Report a problem if the number of missing events differs from the number that retention removed.
+        """Report a problem unless retention accounts for all gaps in the event log's sequence numbers.
 
-        Call this method after passing in the last event.
+        Call this after `event()` has been called for every event.
         """
         if self._missing != self._removed:
             yield "log", f"is missing {self._missing} events, but retention removed {self._removed}"
 
     def result(self, serial: int, ok: bool) -> None:
-        """Count one stored result of a task."""
+        """Record a stored result of the task `serial`, for later comparison with the task's events."""
         history = self._tasks.setdefault(serial, _History())
         history.results += 1
         history.successes += ok

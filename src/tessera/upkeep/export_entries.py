@@ -56,8 +56,9 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     """Return one page of an export.
 
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
-    page ends after about 4 MiB. Tasks in workspaces are omitted. Set `format` to 4 for a complete export.
-    Earlier formats omit the data that older versions of Tessera cannot import.
+    page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
+
+    Set `format` to 4, the latest. Earlier formats omit the data that older versions of Tessera cannot import.
     """
     grants.require_admin(caller)
     if request.format < (needed := LATER_PARTS.get(request.what, 1)):
@@ -78,9 +79,9 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
 
 
 class _Reader:
-    """A reader for one part of an export.
+    """Reads the part of the store that an export request asks for, such as its tasks or notes.
 
-    Each value of the request's `what`, such as `tasks`, selects a method.
+    `request.what` names the part. Most parts are read by the method of the same name.
     """
 
     def __init__(self, tx: Transaction, caller: Caller, request: ExportEntries) -> None:
@@ -151,10 +152,10 @@ class _Reader:
                 )
 
     def tasks(self) -> Pages:
-        """Yield each task with all of its data.
+        """Yield a `(paging cursor, entries)` pair for each task, with all of the task's data.
 
-        In format 1, the cursor is a task id. In format 2, the cursor is the task's serial (row id), which
-        remains a valid cursor even if retention removes the task.
+        The cursor is the task's row number, which stays valid even if retention removes the task. Export
+        format 1 uses the task id instead.
         """
         tx, request = self._tx, self._request
         by_id = request.format == 1
@@ -186,7 +187,7 @@ class _Reader:
                 yield str(first), [found[row.leaf]] if row.leaf in found else []
 
     def costs(self) -> Pages:
-        """Yield the costs of removed tasks, one day at a time."""
+        """Yield the daily LLM cost totals of the tasks that retention has deleted."""
         first = cursor_number(self._request.after)
         while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
             rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
@@ -264,7 +265,7 @@ class _Reader:
             store, key, version = rows[-1].store, rows[-1].key, rows[-1].version
 
     def pauses(self) -> Pages:
-        """Yield each queue's timed pauses that are still in effect, including those of kinds or resources."""
+        """Yield the timed pauses that are still in effect, grouped by queue."""
         numbers = [number for number in self._names if number > cursor_number(self._request.after)]
         rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
         for queue, group in groupby(rows, lambda row: row.queue):

@@ -27,8 +27,8 @@ _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its o
 def feeds(tx: Transaction, after: str) -> Pages:
     """Yield the items of each feed in order.
 
-    Restoring a backup makes a feed's cursor jump ahead of its last item. For such a feed, a `FeedHeadEntry`
-    with the current cursor is yielded together with the last item.
+    After a restore from backup, a feed's numbering skips ahead. If no item has been published since, a
+    `FeedHeadEntry` after the last item records where the numbering continues.
     """
     feed, _, last = after.partition("/")
     number, cursor = cursor_number(feed), cursor_number(last)
@@ -60,7 +60,10 @@ def buckets(tx: Transaction, after: str) -> Pages:
 
 
 def blobs(tx: Transaction, after: str) -> Pages:
-    """Yield the hash of each blob, skipping blobs that exist only to hold the content of an object."""
+    """Yield the hash of each blob that was stored directly.
+
+    Blobs that only back a file in a bucket (an object) are skipped, because they are exported with that file.
+    """
     while rows := tx.all("blobs_to_check", after=after, limit=PAGE_MAX):
         for row in rows:
             yield row.sha256, [{"type": "blob", "sha256": row.sha256}] if row.stands_alone else []

@@ -23,8 +23,8 @@ _COPIED: Final = frozenset(StepEntry.__struct_fields__) - {"blobs", "recorded_at
 def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[str, str]) -> Pages:
     """Yield the durable steps of the tasks in `queues`, a JSON array of queue numbers.
 
-    The chunks of a step's blobs are yielded just before the step. Exporting them in a separate pass could
-    miss the blobs of steps that are recorded in between.
+    The chunks of a step's blobs are yielded just before the step, so that even a step recorded during the
+    export has its blobs.
 
     Cursors have the form `TASK_SERIAL/STEP_NUMBER/CHUNKS_EXPORTED`.
     """

@@ -238,13 +238,11 @@ class TaskPage:
 def removed(
     tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
 ) -> dict[int, RemovedEntry]:
-    """Return export entries for tasks that retention has deleted, of which only receipts remain.
+    """Return export entries for tasks that retention has deleted.
 
-    `leaves` is one page of those receipts, which are the leaves of a Merkle tree. A task is included only if
-    its last receipt is on this page. The result is keyed by that receipt's leaf number.
-
-    Tasks that still exist and have lost only their outputs are skipped, because their receipts are exported
-    with their results.
+    Only receipts (hashes of results) remain of such tasks. `leaves` is one page of receipts. A task is
+    included if its last receipt is in `leaves`, and the result is keyed by that receipt's number. Tasks that
+    still exist are skipped.
     """
     last = {
         removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues

@@ -16,7 +16,10 @@ def of_files(path: str) -> FileFigures:
 
 
 def of_time(tx: Transaction, runtime: Runtime) -> TimeFigures:
-    """Measure clock skew, each queue's expired leases and late tasks, and when `reap` last ran."""
+    """Measure clock skew, each queue's expired leases and past-due tasks, and the reaper's idle time.
+
+    The reaper is the background job that processes those leases and tasks.
+    """
     last_instant: int = tx.one("last_instant").value or 0
     reaped = tx.one("reaper_last_run")
     late: list[Late] = tx.all("late", now=tx.now)

@@ -3,8 +3,8 @@
 Tasks keep their ids, receipts and idempotency keys. Existing data is never overwritten, so an interrupted
 import can be resumed by running it again.
 
-Leases are not imported: a leased task becomes ready, and its old fencing token is invalid. A queue that
-receives tasks is paused until a request sets `finish`, so that a parent task cannot resume before its last
+Leases are not imported: a leased task becomes ready, and its old fencing token is invalid. Queues that
+receive tasks are paused until the import is finished, so that a parent task cannot resume before its last
 child is imported.
 """
 
@@ -142,9 +142,9 @@ def _read(document: Raw, index: int) -> Entry:
 
 
 def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
-    """Return the (queue, kind, effect class) combinations that the tasks in `entries` use.
+    """Return the lanes of the tasks in `entries`. A lane groups a queue's tasks of one kind and effect class.
 
-    The effect class is a task's allowed side effects. Tasks that the caller may not import are skipped.
+    Tasks that the caller may not import are skipped.
     """
     lanes = set()
     for entry in entries:

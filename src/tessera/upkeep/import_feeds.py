@@ -21,7 +21,7 @@ from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant
 
 @dataclass(slots=True)
 class _Feed:
-    """A feed's state during an import, including changes that are planned but not yet written."""
+    """The import's view of one feed (an append-only stream), including items not yet written."""
 
     read_head: int = 0
     head: int = 0
@@ -31,7 +31,7 @@ class _Feed:
 
 
 class Feeds:
-    """The importer for the feed entries of one batch."""
+    """Imports the items of feeds (append-only streams) from one batch of export entries."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan
@@ -50,9 +50,9 @@ class Feeds:
         return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
-        """Validate a feed entry, and queue the writes that add its item or advance the feed's cursor.
+        """Validate an exported feed item, or a gap in a feed's numbering, and add it to the import plan.
 
-        Return False if the store already has the item, or if the feed has already reached that cursor.
+        Returns False if the store already has it.
         """
         grants.require_store_scope(self._plan.caller)
         feed = self._feeds[entry.feed]
@@ -62,7 +62,7 @@ class Feeds:
             if feed.head >= entry.cursor:
                 return False
             if not feed.last:
-                raise LeftOut("the feed's cursor was not advanced, because none of its items were imported")
+                raise LeftOut("none of this feed's items were imported, so its position was not updated")
             self._advance(entry, entry.cursor)
             return True
         payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
@@ -72,7 +72,7 @@ class Feeds:
         if entry.cursor in feed.items:
             return False
         if entry.cursor <= feed.head:
-            raise LeftOut("cannot add older items to this feed: the store already has newer items")
+            raise LeftOut("the store already has newer items of this feed: import into a new store")
         self._advance(entry, entry.cursor - 1)
         self._plan.add(
             "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=identity[0]
@@ -81,21 +81,21 @@ class Feeds:
         return True
 
     def _advance(self, entry: ItemEntry | FeedHeadEntry, unused_up_to: int) -> None:
-        """Set the feed's latest cursor to the cursor of `entry`.
+        """Advance the feed's latest item number to `entry.cursor`.
 
-        If this skips any cursors, record the gap so that `verify` does not report missing items.
+        If this skips any numbers, record the gap so that `verify` does not report missing items.
         """
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
             raise Conflict(
-                "importing would leave a gap between the store's items of this feed and the exported items"
+                "the exported items do not continue from this feed's last item: import into a new store"
             )
         if unused_up_to > feed.head:
             self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
         feed.head = entry.cursor
 
     def close(self) -> None:
-        """Queue the batch's final writes: save each changed feed's latest cursor, and notify its readers."""
+        """Plan to save each changed feed's latest position and notify its readers. Call this last."""
         plan = self._plan
         for name, feed in self._feeds.items():
             if feed.head != feed.read_head:

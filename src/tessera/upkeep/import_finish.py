@@ -24,11 +24,12 @@ def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRo
     """Add the next step of finishing an import to `plan`. Return True if another call is needed.
 
     The steps are to create postponed links between tasks, to make unblocked tasks ready, and to unpause the
-    queues in `names`.
+    queues that the import paused.
 
-    Set `is_busy` if this transaction also imports entries. The first two steps are then left to the next
-    call, because the new entries could change the same rows. `to_hold` lists the queues that this transaction
-    pauses.
+    Args:
+        names: The queues to finish, or None for all.
+        to_hold: Queues whose pause by the import is planned but not yet written.
+        is_busy: True if `plan` also imports entries. The first two steps then wait for the next call.
     """
     tx = plan.tx
     queues = plan.covered(names)

@@ -115,7 +115,7 @@ class _Import:
         elif kind == "end":
             left_out = line.get("left_out", {})
             if not isinstance(left_out, Mapping):
-                raise InvalidRequest("left_out: must be an object")
+                raise InvalidRequest("left_out: must be a JSON object in the export's last line")
             self._passed_over |= {
                 name: f"missing from the export: {reason}" for name, reason in left_out.items()
             }
@@ -175,9 +175,9 @@ class _Import:
         return named
 
     def _queue(self, line: Line) -> list[Line]:
-        """Create the queue that `line` describes, and the queue's limits, unless they already exist.
+        """Create the queue that `line` describes, with its limits, unless they already exist.
 
-        Returns the queue's instructions as entries to import.
+        Returns the queue's instructions for workers, which the caller must add to the import batch.
         """
         settings = {name: value for name, value in line.items() if name not in _NOT_SETTINGS}
         name = decode(strict_json(settings), DefineQueue).name

@@ -46,7 +46,7 @@ class Objects:
         }
 
     def take_bucket(self, entry: BucketEntry) -> bool:
-        """Queue the writes that import a bucket. Return False if the store already has the bucket."""
+        """Add a bucket to the import plan. Return False if the store already has the bucket."""
         plan, name, description = self._plan, entry.name, entry.description
         grants.require_store_scope(plan.caller)
         check_text_size(description, "description", DESCRIPTION_BYTES_MAX)
@@ -60,13 +60,13 @@ class Objects:
         elif stored.description == BUILT_IN_BUCKETS.get(name) and stored.bucket:
             plan.add("describe_bucket", bucket=stored.bucket, description=description)
         else:
-            raise LeftOut("the bucket already exists with a different description; the existing one was kept")
+            raise LeftOut("the bucket already exists with a different description, which was kept")
         self._buckets[name] = replace(stored, description=description)
         plan.record("bucket_defined", bucket=name)
         return True
 
     def take(self, entry: ObjectEntry) -> bool:
-        """Queue the writes that import an object version. Return False if the store already has it."""
+        """Add a version of an object to the import plan. Return False if the store already has it."""
         plan, name = self._plan, (entry.bucket, entry.key)
         grants.require_store_scope(plan.caller)
         if entry.bucket not in self._buckets:
@@ -87,7 +87,7 @@ class Objects:
             raise LeftOut("cannot add older versions to this object: the store already has newer versions")
         if head and (row.version != head + 1 or entry.oldest):
             raise Conflict(
-                "importing would leave a gap between the store's versions of this object and the export's"
+                "the exported versions do not continue from the store's latest one: import into a new store"
             )
         self._new.setdefault(name, {})[row.version] = row
         plan.add("import_object", row, bucket=entry.bucket)
@@ -106,7 +106,7 @@ class Objects:
         return self._plan.tx.one("object_version", bucket=bucket, key=name[1], version=version)
 
     def close(self) -> None:
-        """Queue the batch's final writes: latest object versions, bucket totals and the search index."""
+        """Plan to update latest object versions, bucket totals and the search index. Call this last."""
         plan = self._plan
         objects: Counter[str] = Counter()
         sizes: Counter[str] = Counter()

@@ -1,4 +1,4 @@
-"""The planned writes and the report of one import transaction.
+"""Collects what one import transaction will write, and the entries that it skips.
 
 Importers read the store and add to a `Plan`. Nothing is written until every entry has been checked.
 """
@@ -44,17 +44,17 @@ class LeftOut(Exception):
 class Conflict(LeftOut):
     """Raised when the export and the store use the same id for different things.
 
-    The entry is skipped, and its id is remembered. Later entries that refer to the id are then not attached
-    to the unrelated task, record, feed or object in the store.
+    The exported item is skipped. Its id is remembered, so that data belonging to it is not attached to the
+    store's item by mistake.
     """
 
 
 @dataclass(slots=True)
 class Relatives:
-    """Planned changes to one task's relationships.
+    """The changes that an import will make to one task's links to other tasks.
 
-    The `_id` fields link the task to its parent and its predecessor. The numbers are added to the task's
-    counts of children, dependencies and dependents.
+    `predecessor_id` is the task that this one replaced in a requeue. The integer fields are increments to the
+    task's stored counters.
     """
 
     task_id: str
@@ -110,7 +110,7 @@ class Plan:
         return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
 
     def add(self, statement: str, source: Struct | None = None, /, **values: object) -> None:
-        """Queue a write of one row with the SQL statement named `statement`.
+        """Add one row to the plan, to be written later by the SQL statement named `statement`.
 
         The fields of `source` and the keyword arguments become the statement's parameters. Keyword arguments
         take precedence.
@@ -119,11 +119,11 @@ class Plan:
         self._rows[statement].append(SimpleNamespace(**fields | values))
 
     def count(self, change: UncountedChange) -> None:
-        """Queue a write that adds `change` to the queue statistics. A future time is clamped to now."""
+        """Plan to add `change` to a queue's statistics. If `change.at` is in the future, use now instead."""
         self.add("add_statistics_change", change, at=max(0, min(change.at, self.tx.now)))
 
     def then(self, step: Callable[[], object]) -> None:
-        """Register a function to call after all queued rows have been written."""
+        """Register a function to call after all of the plan's rows have been written."""
         self._steps.append(step)
 
     def record(self, event: str, queue: int | None = None, /, **data: object) -> None:
@@ -135,10 +135,10 @@ class Plan:
         return self._relatives.setdefault(task_id, Relatives(task_id))
 
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
-        """Queue the writes that make task `other_id` a dependency of the imported task `task_id`.
+        """Plan to make the task `task_id` depend on the task `other_id`.
 
-        If `is_child` is 1, `other_id` becomes an inherited child instead: a child that `task_id` took over
-        from the task that it replaced in a requeue.
+        If `is_child` is 1, `other_id` is linked as an inherited child instead. When a parent is requeued, its
+        new copy inherits the original's children.
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)
@@ -147,7 +147,10 @@ class Plan:
         self.relatives(other_id).dependents += 1
 
     def wait(self, task_id: str, is_child: int, number: int = 1) -> None:
-        """Add `number` to a task's count of unfinished children, or of dependencies if `is_child` is 0."""
+        """Add `number` to the count of unfinished tasks that `task_id` is waiting for.
+
+        `is_child` selects the counter: 1 for children, 0 for dependencies.
+        """
         relatives = self.relatives(task_id)
         relatives.pending_children += number * is_child
         relatives.pending_deps += number * (1 - is_child)
@@ -169,10 +172,7 @@ class Plan:
             self._removed[what, name] = self._removed.get((what, name), 0) + versions
 
     def write(self) -> None:
-        """Write the planned rows, in one batch per SQL statement.
-
-        Then run the steps that were added with `then`.
-        """
+        """Write the plan's rows, in one batch per SQL statement, then run its registered callbacks."""
         self._rows["import_relatives"] = list(self._relatives.values())
         for (what, name), number in self._removed.items():
             self.add(
@@ -197,7 +197,10 @@ class Plan:
 
 
 def instant(text: str, field: str) -> int:
-    """Parse an RFC 3339 time into microseconds since 1970. Raise `LeftOut` if it is invalid."""
+    """Parse an RFC 3339 time into microseconds since 1970.
+
+    If `text` is invalid, raises `LeftOut`, which makes the import skip the current entry.
+    """
     try:
         return instant_us(text)
     except (ValueError, TypeError, OverflowError) as error:
@@ -210,7 +213,10 @@ def instant_or_none(text: str | None, field: str) -> int | None:
 
 
 def day(text: str, field: str) -> int:
-    """Parse a date into days since 1970. Raise `LeftOut` if it is invalid."""
+    """Parse a date into days since 1970.
+
+    If `text` is invalid, raises `LeftOut`, which makes the import skip the current entry.
+    """
     try:
         return removed_tasks.day_number(text)
     except ValueError as error:

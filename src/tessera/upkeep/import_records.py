@@ -1,4 +1,4 @@
-"""Import versions of records, including tombstones (records that describe dead tasks)."""
+"""Import records (versioned JSON documents), and create the failure record of each imported dead task."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Records:
         self._latest: dict[tuple[str, str], RecordRow] = {}
 
     def take(self, entry: RecordEntry) -> bool:
-        """Queue the writes that import one version of a record.
+        """Add one version of a record to the import plan.
 
         Return False if the store already has that version, or had it until retention removed it.
         """
@@ -52,7 +52,7 @@ class Records:
             return False
         if head and (row.version != head + 1 or entry.oldest):
             raise LeftOut(
-                "importing would leave a gap between the store's versions of this record and the export's"
+                "the exported versions do not continue from the store's latest one: import into a new store"
             )
         if not head:
             self._plan.count_removed("records", row.store, row.version - 1)
@@ -62,7 +62,7 @@ class Records:
         return True
 
     def close(self) -> None:
-        """Queue the batch's final writes: the records' latest version numbers and the search index."""
+        """Plan to update each record's latest version number and search index entry. Call this last."""
         plan = self._plan
         for (store, key), row in self._latest.items():
             if (read := self._read.get((store, key))) is None:
@@ -73,10 +73,10 @@ class Records:
 
 
 def add_tombstone(plan: Plan, task_id: str, value: str, created_at: int, words: str) -> None:
-    """Queue the writes that store a tombstone, a record that describes a dead task.
+    """Add a dead task's tombstone to the import plan.
 
-    Tombstones warn agents who are about to try similar work. `words` holds search terms from the task's
-    input.
+    A tombstone is a searchable record of the failure, which warns agents who are about to try similar work.
+    `words` holds search terms from the task's input.
     """
     row = RecordRow(TOMBSTONES, task_id, 1, value, created_at)
     plan.add("insert_record", row)

@@ -26,7 +26,7 @@ from tessera.upkeep.import_plan import LeftOut, Plan, day, instant, instant_or_n
 
 
 class Settings:
-    """Imports the instructions, pauses, schedules and costs in one batch of entries."""
+    """The importer for queue instructions, timed pauses, schedules and cost totals."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, tx = plan, plan.tx
@@ -57,7 +57,7 @@ class Settings:
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
     def take(self, entry: Setting) -> bool:
-        """Queue the writes that import `entry`. Return False if the store already has it."""
+        """Add `entry` to the import plan. Return False if the store already has it."""
         match entry:
             case InstructionsEntry():
                 return self._take_instructions(entry)
@@ -69,7 +69,7 @@ class Settings:
                 return self._take_cost(entry)
 
     def close(self) -> None:
-        """Queue the batch's final writes, which apply the imported timed pauses to their queues."""
+        """Plan to apply the timed pauses that `take` has collected. Call this after the last entry."""
         plan = self._plan
         for name, pauses in self._new_pauses.items():
             plan.then(

@@ -1,8 +1,8 @@
 """Import durable steps (recorded calls within a task) and the blobs that they use.
 
-In an export, a blob's chunks come before its step, and may span several batches. The chunks are collected in
-an upload whose id is derived from the task id and the blob's hash. A later batch, or a repeated import, can
-therefore continue the same upload.
+In an export file, a blob is split into chunks that come before its step. The chunks may arrive in several
+import requests, so they are stored as a partial upload. The upload's id is derived from the task id and the
+blob's hash, which lets a later request continue it.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Steps:
         self._chunks: dict[str, dict[int, bytes]] = {}  # those that this batch adds, by upload
 
     def take(self, entry: StepEntry, task: TaskRow | ImportedTask) -> bool:
-        """Queue the writes that import a durable step. Return False if the store already has it."""
+        """Add a durable step to the import plan. Return False if the store already has it."""
         fields = {name: value for name, value in asdict(entry).items() if name in NewStep.__struct_fields__}
         step = NewStep(
             **fields, output=Raw(entry.output_json.encode()), detail=Raw(entry.detail_json.encode())
@@ -69,7 +69,7 @@ class Steps:
         return True
 
     def take_chunk(self, entry: StepChunkEntry, task: TaskRow | ImportedTask) -> bool:
-        """Queue the writes that import a chunk of a step's blob. Return False if it is already stored."""
+        """Add a chunk of a step's blob to the import plan. Return False if it is already stored."""
         if self._blob(task, entry.sha256) is not None:
             return False
         tx, number, data = self._plan.tx, entry.chunk, entry.data

@@ -88,7 +88,7 @@ class TaskParts:
         self._key_hashes = removed_tasks.taken_hashes(tx, hashes)
 
     def take(self, entry: TaskPart) -> bool:
-        """Queue the writes that import a result, note or other entry that belongs to a task.
+        """Add a task's result, note or other related entry to the import plan.
 
         Return False if the store already has the entry, or if retention has removed the task from the store.
         """
@@ -103,7 +103,7 @@ class TaskParts:
             return False
         task = self._tasks.get(entry.task_id)
         if task is None:
-            raise LeftOut("this entry belongs to a task that is not in the store")
+            raise LeftOut("its task is not in the store: import the task first")
         queue = self._plan.queue(self._plan.tx.one("queue_numbered", queue=task.queue).name)
         grants.require_task_access(self._plan.caller, queue.name, task.kind)
         match entry:
@@ -127,7 +127,7 @@ class TaskParts:
                 return self._steps.take_chunk(entry, task)
 
     def take_removed(self, entry: RemovedEntry) -> bool:
-        """Queue the writes that import the id and receipts of a task that retention has deleted.
+        """Add the id and receipts of a task deleted by retention to the import plan.
 
         Returns False if the store already has them.
         """
@@ -140,7 +140,7 @@ class TaskParts:
         times = [instant(item.at, "receipts.at") for item in entry.receipts]
         if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
             raise LeftOut(
-                "invalid entry: the task is listed as removed, but its last receipt is not in a final state"
+                "the export is inconsistent: it lists this task as removed, but the task never finished"
             )
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
@@ -164,10 +164,10 @@ class TaskParts:
         return True
 
     def _has_receipts(self, entry: RemovedEntry) -> bool:
-        """Return True if the store already has the receipts of this removed task.
+        """Return True if the importing store already has the receipts in `entry`, a deleted task's remains.
 
-        Raise `LeftOut` if the store has a different task with the same id, or if the store's task has not
-        ended.
+        Raises `LeftOut`, which skips the entry, if the store uses the same id for a different or unfinished
+        task.
         """
         task_id = entry.task_id
         if task_id in self._removed_now:
@@ -208,7 +208,7 @@ class TaskParts:
         else:
             output, error, removed_on = canonical(entry.output, "output", OUTPUT_BYTES_MAX), entry.error, None
             if receipt_hash(task_id, token, entry.ok, output, error) != entry.sha256:
-                raise LeftOut("this result does not match the hash in its receipt")
+                raise LeftOut("this result does not match its hash: the export is damaged or was edited")
         if (
             (task_id, token) in self._tokens
             or token > task.fencing_token
@@ -291,17 +291,17 @@ class TaskParts:
         return True
 
     def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
-        """Queue the write that imports a question, note or LLM call record with the id `name`.
+        """Add a question, note or LLM call record with the id `name` to the import plan.
 
         Return False if the store already has a row with that id for the same task.
         """
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
         if (found := self._named.get((kind, name))) is not None:
             if found[0] != entry.task_id:
-                raise LeftOut(f"another {kind} has this id")
+                raise LeftOut(f"another {kind} has this id: import into a new store")
             if int(found[1]) < changed_at:
                 raise LeftOut(
-                    f"the store has an earlier state of this {kind}, and an import never overwrites data"
+                    f"the store has an older copy of this {kind}, which was kept: import into a new store"
                 )
             return False
         self._named[kind, name] = entry.task_id, str(changed_at)
@@ -332,11 +332,9 @@ class TaskParts:
 
 
 def _answer(entry: QuestionEntry) -> str | None:
-    """Return a question's answer as JSON text, or None if no answer should be stored.
+    """Return an exported question's answer as JSON text, or None if there is no answer to store.
 
-    A null in the export is normally a real answer, and is returned as "null". It gives None if the question
-    is unanswered, or if the task waited for the answer, which is then stored as the task's resume input
-    instead.
+    JSON null counts as a real answer only if the question was answered and the task did not wait for it.
     """
     if entry.answered_at is None or entry.park is not None:
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)

@@ -1,8 +1,8 @@
 """Import tasks, with their links to other tasks and their unique keys.
 
-A requeue can make a task depend on a newer task, which comes later in the export. Such a link cannot be
-created yet, so it is saved in the `import_links` table when the older task is imported. `import_finish.py`
-creates the link at the end of the import.
+Tasks are exported oldest first, so a task usually comes after its dependencies. But requeuing a dependency
+replaces it with a newer task, which comes later. Such a link is saved in the `import_links` table, and
+`import_finish.py` creates it at the end of the import.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class Tasks:
         return self.stored.get(task_id) or self.new.get(task_id)
 
     def take(self, entry: TaskEntry) -> bool:
-        """Queue the writes that import a task. Return False if the store already has the task."""
+        """Add a task to the import plan. Return False if the store already has the task."""
         plan, task_id = self._plan, entry.task_id
         queue = plan.queue(entry.queue)
         if self._is_known(entry):
@@ -110,7 +110,7 @@ class Tasks:
             return False
         if bytes(entry.brief) == bytes(NULL):
             raise LeftOut(
-                "the export has no brief for this task: the brief was damaged in the original store"
+                "the export lacks this task's input (`brief`), which was damaged in the original store"
             )
         grants.require_task_access(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
@@ -154,7 +154,7 @@ class Tasks:
         return True
 
     def close(self) -> None:
-        """Queue the batch's final writes: unique keys, concurrency limit state, task counts and events."""
+        """Plan the new tasks' unique keys, concurrency limits, counters and events. Call this last."""
         for _, row in sorted(self._keys.items()):
             self._plan.add("hold_unique_key", **row)
         unlimited = task_groups.unlimited(self._tx, self.new.values())
@@ -180,7 +180,7 @@ class Tasks:
         created_at = instant(entry.created_at, "created_at")
         if leaves := self.removed.get(entry.task_id):
             if leaves[-1].kind != entry.kind or leaves[0].at < created_at:
-                raise Conflict(f"{OTHER_TASK}: retention has removed that task, but its id cannot be reused")
+                raise Conflict(f"{OTHER_TASK}: the id stays reserved although retention deleted that task")
             return True
         existing = self.stored.get(entry.task_id) or self.new.get(entry.task_id)
         if existing is None:
@@ -243,9 +243,10 @@ class Tasks:
         return WAITING, DEPENDENCIES if 0 in awaited else CHILDREN
 
     def _parent(self, entry: TaskEntry) -> TaskRow | ImportedTask | None:
-        """Return a task's parent, or None if the parent is missing.
+        """Return the parent that the imported task should be linked to, or None.
 
-        Also return None if the task is unfinished but the parent is no longer waiting for it.
+        There is no link if the parent is missing. An unfinished task is linked only to a parent that is still
+        waiting.
         """
         parent = self.get(entry.parent_id)
         if parent is None or (STATE_NUMBER[entry.state] not in ENDED and parent.state != WAITING):
@@ -277,10 +278,10 @@ class Tasks:
                 plan.wait(task_id, is_child, other.state not in ENDED)
 
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
-        """Report each link that cannot be imported, such as a link to a missing parent or dependency.
+        """Report each of a task's links that cannot be imported, such as one to a missing parent.
 
-        Returns True if a dependency, child or requeued copy is missing. The caller then prevents a dead or
-        cancelled task from being requeued, because it would run without its inputs.
+        Returns True if the task has lost a dependency, a child or the task that replaced it in a requeue. A
+        dead or cancelled task that has lost any of these must not be requeued.
 
         Importing the same export again reports the same links, except links to tasks that retention has since
         removed.
@@ -323,10 +324,10 @@ class Tasks:
             self._keys[row.queue, entry.unique_key] = dict(key, queue=row.queue, unique_before=before)
 
     def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
-        """Return True if the imported task may hold its unique key, which prevents duplicate tasks.
+        """Return True if the imported task can take its `unique_key`, which blocks duplicate tasks.
 
-        Returns False if it has no key, has given it up, or another task holds the key. If both tasks are
-        still within their uniqueness period, the clash is added to the import's report.
+        Returns False if the task has no key, if it had already lost the key before the export, or if a task
+        in this store holds the key. A clash between two tasks that both still need the key is reported.
         """
         if entry.unique_key is None or entry.unique_key_released:
             return False
@@ -348,9 +349,10 @@ class Tasks:
 
 
 def _inputs(entry: TaskEntry) -> dict[str, int]:
-    """Return the tasks whose results this task needs, as `{task_id: is_child}`.
+    """Return the task's dependencies and inherited children, as `{task_id: is_child}`.
 
-    `is_child` is 0 for a dependency, and 1 for a child that was inherited in a requeue.
+    A task created by a requeue inherits the children of the task that it replaces. Ordinary children are not
+    included.
     """
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 

@@ -51,8 +51,9 @@ class BackedUp(Answer, frozen=True):
 class Epoch(Answer, frozen=True):
     """The result of invalidating all earlier leases and fencing tokens after a restore.
 
-    `epoch` is the number from which fencing tokens, feed cursors and event numbers continue. The other
-    numbers count the leases, tokens, API keys and approvals that were affected.
+    `epoch` is the number from which the store's counters continue. `tokens_raised` counts the tasks that got
+    a new fencing token. `keys_revoked` counts the API keys that were revoked again, because they had been
+    revoked after the backup was made.
     """
 
     epoch: int
@@ -111,9 +112,9 @@ class FileFigures(Answer, frozen=True):
 
 
 class LateQueue(Answer, frozen=True):
-    """The numbers of expired leases and overdue tasks in a queue that are still unprocessed.
+    """A queue's backlog of expired leases and past-due tasks, which `tessera reap` would process.
 
-    `late_seconds` is how long the oldest of them has been overdue.
+    `late_seconds` is how long the oldest item has been overdue.
     """
 
     expired_leases: int
@@ -126,7 +127,7 @@ class TimeFigures(Answer, frozen=True):
 
     `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp.
     `reaped_seconds_ago` is the time since the reaper (the job that does this processing) last ran, or null if
-    it never has. `late` lists the queues that are behind.
+    it never has. `late` has the unprocessed backlog of each queue.
     """
 
     clock_behind_seconds: float
@@ -188,9 +189,9 @@ class ExportEntries(Model, frozen=True):
 class Exported(Answer, frozen=True):
     """A page of export entries, each with a `type`. `next` is the next page's cursor, or null at the end.
 
-    `left_out` maps each item that could not be exported to the reason. `not_exported` counts store-wide data
-    that an export of queues does not include, such as events and API keys. It is set only on the first page
-    of `what=queues`.
+    `left_out` maps each item that could not be exported to the reason. `not_exported` counts data that
+    belongs to the whole store rather than to a queue, such as events and API keys. It is set only on the
+    first page of the queue definitions.
     """
 
     entries: list[Document]
@@ -202,11 +203,12 @@ class Exported(Answer, frozen=True):
 class ImportEntries(Model, frozen=True):
     """A request to import a batch of entries, in the order in which they were exported.
 
-    In each request, pass the `conflicts` from all earlier responses. This keeps entries from being attached
-    to unrelated data that has the same id.
+    Each response lists `conflicts`: ids that the store already uses for other data. Pass all conflicts so far
+    in every later request, so that entries are not attached to the wrong data.
 
-    After the last batch, send a request with `finish` set and no entries. Repeat it until the response's
-    `left` field is false. This unpauses the queues in `queues` (default: all).
+    Queues are paused while tasks are imported into them. To unpause them after the last batch, send a request
+    with `finish` set and no entries, and repeat it until the response's `left` is false. `queues` selects the
+    queues to finish (default: all).
     """
 
     entries: Annotated[list[Document], Meta(max_length=limits.PAGE_MAX)]

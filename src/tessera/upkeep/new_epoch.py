@@ -30,14 +30,14 @@ from tessera.upkeep.rows import RestoreSizes
 def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: str) -> Epoch:
     """Invalidate everything issued before a restore, and record the restore in the event log.
 
-    Fencing tokens, feed cursors and event numbers jump to a new epoch, a number higher than any issued so
-    far. Leases are released without counting a failure, and unused approvals expire.
+    Leases are released without counting a failure, and unused approvals expire. Fencing tokens, feed cursors
+    and event numbers skip ahead, so that no earlier value is reused.
 
     Args:
         tx: A transaction on the restored store.
         runtime: The clock and test hooks.
-        at_least: The highest number that the overwritten store is known to have issued, or 0.
-        revoked: A JSON array of the ids of API keys revoked in the overwritten store. They are revoked again.
+        at_least: The highest number issued by the store that the backup replaces, or 0.
+        revoked: A JSON array of the ids of API keys that must stay revoked after the restore.
     """
     numbers: Numbers = tx.one("numbers")
     sizes: RestoreSizes = tx.one("restore_sizes", revoked=revoked, now=tx.now)
@@ -77,9 +77,9 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
 
 
 def _end_leases(tx: Transaction, leased: list[TaskRow], epoch: int, running: dict[int, int]) -> None:
-    """Release every lease in a restored store.
+    """Release every lease in a restored store, since its worker may have finished or gone long ago.
 
-    These leases are out of date. Their workers may have finished after the backup was made, or may be gone.
+    `epoch` becomes each task's fencing token. LLM calls that were `running` are asked to stop.
     """
     if not leased:
         return

@@ -80,7 +80,7 @@ class RestoredAt(Row, frozen=True):
 
 
 class Late(Row, frozen=True):
-    """The numbers of expired leases and overdue tasks in a queue. `since` is when the oldest became due."""
+    """A queue's backlog of expired leases and past-due tasks. `since` is the earliest missed deadline."""
 
     queue: str
     expired_leases: int
@@ -98,7 +98,7 @@ class RestoreSizes(Row, frozen=True):
 
 
 class BlobSizes(Row, frozen=True):
-    """Counts of a store's blobs, objects, buckets, feeds, steps and built-in log topics."""
+    """Row counts that `verify` needs for its checks of blobs, objects, feeds and other non-task data."""
 
     blobs: int
     objects: int
@@ -210,10 +210,12 @@ class TaskDetails(Row, frozen=True):
 
 
 class ExportedLink(Row, frozen=True):
-    """A link from the task `serial` to the task `other`. `role` says what `other` is to that task.
+    """A link between two tasks, identified by their row numbers `serial` and `other`.
+
+    `role` says what `other` is to the first task:
 
     - 0: a dependency.
-    - 1: a child, inherited in a requeue.
+    - 1: a child that the first task took over when it replaced a requeued parent.
     - 2: a child or a requeued copy, in a queue that is not being exported.
     """
 
@@ -226,7 +228,7 @@ class ExportedLink(Row, frozen=True):
 
 
 class ExportedEdit(Row, frozen=True):
-    """The values that a task had before an edit."""
+    """One edit of a task, with the task's previous queue, priority, input and other settings."""
 
     serial: int
     change_id: str
@@ -243,7 +245,10 @@ class ExportedEdit(Row, frozen=True):
 
 
 class ExportedLeaf(Row, frozen=True):
-    """A receipt of a removed task. `is_last` is 1 for the task's last receipt."""
+    """A receipt (result hash) of a deleted task, stored as a leaf of a signed Merkle tree.
+
+    `is_last` is 1 for the task's last receipt.
+    """
 
     leaf: int
     task: bytes
@@ -254,7 +259,10 @@ class ExportedLeaf(Row, frozen=True):
 
 
 class LeafKey(Row, frozen=True):
-    """The hash of a result's idempotency key, kept after retention has removed the task."""
+    """The hash of the idempotency key with which a deleted task's result was submitted.
+
+    `leaf` is the number of the result's receipt.
+    """
 
     leaf: int
     key: bytes
@@ -273,7 +281,7 @@ class ExportedTombstone(Row, frozen=True):
 
 
 class ExportedPause(Row, frozen=True):
-    """A timed pause of a queue, a kind or a resource."""
+    """A timed pause that holds back a queue's tasks, or only those of one `kind` or `resource`."""
 
     queue: int
     kind: str
@@ -300,10 +308,10 @@ class NotExported(Row, frozen=True):
 
 
 class StoredPart(Row, frozen=True):
-    """A result, question, note, LLM call record, input or edit that the importing store already has.
+    """A piece of task data, such as a result or note, that the importing store already has.
 
-    `detail` holds the receipt of a result, the answer time of a question, or the last update time of an LLM
-    call record.
+    `detail` is compared with the export. It holds a result's hash, a question's answer time, or the last
+    update time of an LLM call record.
     """
 
     type: str

@@ -59,9 +59,9 @@ def verify(
 
 
 def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
-    """Raise `Unavailable` if verification failed. The error describes the first problem found.
+    """Raise `Unavailable` if verification failed, unless `unsound` is True.
 
-    `unsound` (the `--unsound` option) suppresses the error.
+    The error starts with `summary` and describes the first problem found.
     """
     if not (verified.ok or unsound):
         first = verified.findings[0]
@@ -147,9 +147,9 @@ class _Report:
         self._on_progress(self._current[0], looked_at, self._current[1])
 
     def add_problem(self, name: str, item: str, description: str) -> None:
-        """Count a problem.
+        """Record a problem found by the check `name`.
 
-        Also list it as a finding, unless its check has reached the maximum number of findings.
+        Every problem is counted, but only the first `FINDINGS_PER_CHECK_MAX` of each check are listed.
         """
         previous = self.checks.get(name, Check(name, 0, 0))
         self.checks[name] = Check(name, previous.looked_at, previous.wrong + 1)
@@ -278,7 +278,7 @@ def _check_step_blobs(tx: Transaction) -> Iterator[Problem]:
 
 
 def _check_search_index(tx: Transaction) -> Iterator[Problem]:
-    """Check the search index. Missing entries are allowed while an upgrade is still indexing."""
+    """Check the search index. Entries may be missing while the index is still being built."""
     yield from _query_problems(tx, "nouns_wrong", all_indexed=int(not index.needs_backfill(tx)))
     yield from _query_problems(tx, "nouns_unindexed")
 

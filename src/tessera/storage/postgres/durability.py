@@ -157,5 +157,5 @@ class Disk:
                 connection.execute(ENGINE["end_wait"].text, [waiting.process])
         except (TesseraError, psycopg.Error) as error:
             raise psycopg.OperationalError(
-                "no standby confirmed the commit, and PostgreSQL could not be told to stop waiting for one"
+                "the commit's outcome is unknown: no standby confirmed it, and cancelling the wait failed"
             ) from error

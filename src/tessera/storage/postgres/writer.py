@@ -192,8 +192,9 @@ class Writer(Batching):
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run an operation and return its result or error.
 
-        If the operation raises `Overdue`, first apply the timed changes that are due, such as lease expiries,
-        then rerun it. Returns `AGAIN` if there are too many for one transaction.
+        An operation raises `Overdue` if expired leases or due retries must be processed first. This processes
+        them and reruns the operation. If the backlog is too large for one transaction, it returns `AGAIN`
+        instead.
         """
         tx = self._transaction
         backlog, job.backlog = job.backlog, None

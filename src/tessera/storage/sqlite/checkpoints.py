@@ -1,17 +1,14 @@
 """Copies the write-ahead log (WAL) into the database file, which SQLite calls a checkpoint.
 
-The service uses a background thread with its own connection, so that no operation waits. Elsewhere, the
-committing thread runs the checkpoint.
+The library and CLI checkpoint in the committing thread, once the WAL is large or holds many commits
+(`AfterCommits`). The size threshold fits about three large blobs, so that uploads rarely have to wait for
+one.
 
-A passive checkpoint blocks no other connection. But SQLite restarts the WAL from the beginning only when the
-whole WAL is copied and no reader is using it. When the WAL grows long, the background thread therefore forces
-a restart, which blocks writers for a few milliseconds. The WAL file is truncated only if readers have made it
-grow much larger. Truncating takes ten times as long as a restart, and overwriting allocated space is cheaper
-than extending the file.
-
-Outside the service, a checkpoint runs once the WAL reaches the size of about three large blobs. Blob pages
-are written only once, so an earlier checkpoint would gain little. A checkpoint also runs after many small
-commits, because those keep rewriting the same pages.
+The service checkpoints in a background thread, so that no operation waits (`Checkpointer`). Its usual
+checkpoints block no other connection, but under constant load they never let SQLite reuse the WAL from the
+beginning. When the WAL grows long, the thread therefore forces such a restart, which blocks writers for a few
+milliseconds. It truncates the file only if it has grown very large, because truncating takes ten times as
+long.
 """
 
 from __future__ import annotations
@@ -49,8 +46,8 @@ _BACKOFF_ROUNDS_MAX = 16  # the longest backoff, in rounds
 class AfterCommits:
     """A commit hook that runs a checkpoint when the write-ahead log (WAL) is long or has many commits.
 
-    Checkpoints keep the WAL short, so it stays in the caches. They also let SQLite overwrite the WAL file,
-    which syncs faster than extending it.
+    A short WAL is faster: it stays cached in memory, and SQLite can overwrite the file instead of extending
+    it.
     """
 
     def __init__(self, connection: apsw.Connection, moving: CheckpointLock) -> None:
@@ -121,11 +118,10 @@ class Checkpointer:
                 log.warning("the write-ahead log could not be checkpointed: %s", error)
 
     def _is_read_only(self) -> bool:
-        """Return True if the disk no longer accepts writes. Otherwise, prepare for that case.
+        """Return True if the disk no longer accepts writes.
 
-        A SQLite query must record its WAL position (a read mark) in the -shm file, unless an up-to-date mark
-        exists. While the disk is writable, this method keeps the mark up to date, so that queries still work
-        if the disk becomes read-only.
+        On a writable disk, this also refreshes SQLite's read mark in the -shm file. Readers can share an
+        up-to-date mark without writing, so queries keep working if the disk turns read-only later.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:
@@ -148,11 +144,10 @@ class Checkpointer:
             self._restart_wal(apsw.SQLITE_CHECKPOINT_RESTART, _RESTART_WAIT_MS)
 
     def _catch_up(self) -> None:
-        """Sync the database file and run a checkpoint now, so that the coming WAL restart is quick.
+        """Checkpoint and sync most of the WAL in advance, without blocking writers.
 
-        SQLite syncs the database file only after a checkpoint has copied the whole WAL. Under constant
-        writes, a passive checkpoint never copies all of it. Without this call, the restart would have to sync
-        everything while writers wait.
+        Call this just before restarting the WAL. The restart does block writers, and then has little left to
+        do.
         """
         for _ in range(_CATCH_UPS):
             try:

@@ -38,8 +38,7 @@ class Busy(Unavailable):
 def connect(path: str, *, read_only: bool = False) -> apsw.Connection:
     """Open a connection to a store's SQLite file in write-ahead log (WAL) mode.
 
-    Commits on this connection are not synced to disk, so the caller must sync the WAL. Query plans do not
-    depend on parameter values.
+    Commits on this connection are not synced to disk, so the caller must sync the WAL.
     """
     check_not_forbidden(path)
     directory = os.path.dirname(path) or "."

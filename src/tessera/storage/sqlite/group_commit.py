@@ -52,11 +52,8 @@ class GroupCommit:
     def join(self, waiter: Waiter, seconds: float = -1) -> bool:
         """Wait in the queue. Return True if this thread has become the leader, which runs the waiting jobs.
 
-        The leader may call `take` and must call `leave`. False means that another thread has run this
-        thread's job.
-
-        To get exclusive access, join with a waiter that has no job. False then means that the wait timed out
-        after `seconds` (-1 means no timeout).
+        Returns False if another thread has run `waiter`'s job, or if `seconds` have passed (-1 means no
+        timeout). A leader must call `leave` when it is done.
         """
         with self._mutex:
             if self._leader is None:
@@ -74,7 +71,7 @@ class GroupCommit:
         return self._leader is waiter
 
     def take(self, leader: Waiter, seconds: float) -> list[Waiter]:
-        """Remove a batch of waiters from the queue. The leader must run their jobs and then wake them.
+        """Remove a batch of waiting threads from the queue. The caller must run their jobs and wake them.
 
         First wait until there are as many waiters as in the last batch, or until no thread has arrived for
         `seconds`. A waiter that wants exclusive access stays in the queue, and so do the waiters behind it.

@@ -4,15 +4,12 @@ SQLite uses POSIX locks. A process loses all of its POSIX locks on a file as soo
 that file, such as Python's `sqlite3` or a plain `open(path).read()`. Other processes then assume that the
 store is unused. They delete its write-ahead log (WAL) or write concurrently, and acknowledged work is lost.
 
-So each process also holds open file description locks, which last until their own descriptor is closed:
+So each process also holds Linux OFD locks (`F_OFD_SETLK`), which closing another descriptor does not release.
+They do three things:
 
-- shared locks on the bytes that SQLite locks before it deletes the WAL or recreates the `-shm` file;
-- one exclusive lock for writing and one for checkpointing, which every Tessera process takes and SQLite
-  ignores;
-- a shared lock on a byte that identifies the `-shm` file, to detect a store opened under two names.
-
-The POSIX lock that protects a running query's snapshot from checkpoints can be lost in the same way.
-`WalPosition` lets the query detect whether its snapshot was overwritten.
+- keep SQLite in other processes from deleting the WAL or recreating the `-shm` file;
+- let only one Tessera process write, and only one checkpoint, at a time;
+- detect a store that is open under two paths, such as hard links.
 
 Why: docs/decisions/sqlite.md#locks-that-survive-a-closed-file
 """
@@ -60,7 +57,10 @@ _IS_LOGGED: Final = b"\x02\x02"  # bytes 18 and 19 of a database in WAL mode
 
 
 class WalPosition(Struct, frozen=True):
-    """The position of the write-ahead log, read from the header of the -shm file."""
+    """How far SQLite's write-ahead log (WAL) has been written and checkpointed.
+
+    A query compares the positions before and after it ran, to detect whether its data was overwritten.
+    """
 
     frames: int  # committed frames
     restarts: int  # incremented each time the WAL restarts
@@ -68,11 +68,10 @@ class WalPosition(Struct, frozen=True):
     moving: int  # frames that a checkpoint has copied or is copying
 
     def holds(self, later: WalPosition) -> bool:
-        """Return True if a query's snapshot stayed intact between WAL positions `self` and `later`.
+        """Return True if a query that ran from position `self` to position `later` read consistent data.
 
-        `self` is the position when the query started, and `later` the position when it ended. The query may
-        have read inconsistent data if a checkpoint copied newer commits into the database file. The same is
-        true if the WAL restarted while the query still needed it.
+        Returns False if a checkpoint may have copied newer commits into the database file, or if SQLite may
+        have overwritten a part of the WAL that the query needed.
         """
         if later.restarts == self.restarts:
             return later.moving <= self.frames
@@ -83,7 +82,8 @@ class WalPosition(Struct, frozen=True):
 def has_read_mark(header: bytes) -> bool:
     """Return True if the next reader can start without writing to the -shm file.
 
-    A reader normally records its WAL position in that file, as a read mark.
+    A reader needs a read mark (its WAL position) in that file. It need not write one if an up-to-date mark
+    exists, or if the whole WAL has been checkpointed.
     """
     frames, _, moved, _ = _HEADER.unpack(header)
     return moved == frames or frames in _MARKS.unpack_from(header, 104)
@@ -171,7 +171,10 @@ class LastingLocks:
             raise
 
     def join(self) -> None:
-        """Lock the -shm file. Call this after opening a connection, which creates that file."""
+        """Register as a user of the store's -shm file, so that no other process recreates that file.
+
+        Call this after opening a connection, which creates the file.
+        """
         with _mutex:
             if self.index is None:
                 self.index = opened(f"{self.path}-shm")
@@ -195,16 +198,13 @@ class LastingLocks:
         return self._header[:]
 
     def close(self, last: apsw.Connection | None = None) -> None:
-        """Release the locks, close the last connection, then close the files.
+        """Release the store's file locks, close the connection `last`, then close the files.
 
-        When SQLite closes a store, it removes the -wal and -shm files unless another process has the store
-        open. SQLite finds that out from the file locks, so this method does two things first:
+        On closing, SQLite removes the -wal and -shm files if it sees no other locks on the store. This
+        object's locks would look like another process's, so they are released first. SQLite's own locks are
+        retaken, in case other code dropped them by closing one of the files.
 
-        - It retakes SQLite's own POSIX locks, in case they were lost.
-        - It releases our locks, because SQLite would think that another process holds them.
-
-        Our locks must be released explicitly. Closing the files is not enough if a new child process still
-        shares the descriptors.
+        Unlocking is explicit, because a child process may still share the descriptors.
         """
         for file, span in ((self._store, _OPEN), (self.index, _INDEX)):
             if file is not None:
@@ -245,10 +245,10 @@ _mutex = threading.Lock()
 
 
 def hold(path: str, make: Callable[[], None]) -> LastingLocks:
-    """Return this process's locks on a store, and increment their reference count.
+    """Acquire this process's file locks on the store at `path`, or share them if they are already held.
 
-    Call `release_locks` when done. If the file is not in WAL mode yet, `make` is called first to set it up,
-    because SQLite cannot switch modes while these locks are held.
+    Call `release_locks` when done. `make` must create the database in WAL mode. It is called first if needed,
+    because SQLite cannot switch modes while the locks are held.
     """
     with _mutex:
         locks = held(path)
@@ -263,7 +263,7 @@ def hold(path: str, make: Callable[[], None]) -> LastingLocks:
 
 
 def release_locks(locks: LastingLocks, last: apsw.Connection | None) -> None:
-    """Close an engine's last connection, and release the locks unless another engine uses them."""
+    """Close the connection `last`, and release the file locks if nothing else in this process uses them."""
     with _mutex:
         locks.users -= 1
         if locks.users:
@@ -311,11 +311,10 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
 
 
 def name_lock_offset(path: str) -> int:
-    """Return the offset of the byte that a process locks to show which -shm file it uses.
+    """Return the offset of the byte to lock in the database file, to detect a store open under two paths.
 
-    The byte is in the database file, and its offset is a hash of the -shm file's inode. A process that opens
-    the store under another name gets another -shm file. It therefore locks a different byte, which other
-    processes can detect.
+    Each path, such as a hard link, gets its own -shm file, and the offset is a hash of that file's inode. A
+    lock on any other such byte therefore reveals a second path.
     """
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))

@@ -24,7 +24,10 @@ _READER_BYTES = range(123, 128)  # locked by readers of a snapshot
 
 @dataclass(frozen=True, slots=True)
 class Holders:
-    """The ids of the processes that are using a store. Empty if `known` is False."""
+    """The ids of the processes that are using a store.
+
+    `known` is False, and the sets are empty, if the kernel's lock table could not be read.
+    """
 
     known: bool = False
     present: frozenset[int] = frozenset()

@@ -8,10 +8,9 @@ On a fast disk, the transaction stays open as long as each turn brings several m
 loop's own thread commits, syncs and responds. A separate sync thread would cost more, because the two threads
 would compete for the interpreter.
 
-On a slow disk, a separate thread syncs while the next operations run. Those operations are committed after
-the sync. But callers tend to move in step: they get their responses together and send their next requests
-together. Nothing would then be left to run during the sync. So a busy turn commits after half of its
-operations, and runs the other half during the sync.
+On a slow disk, a separate thread syncs while the loop keeps running operations. Clients tend to send their
+requests in waves, which would leave the loop idle during each sync. A busy turn therefore commits the first
+half of its operations, and runs the second half while the first is being synced.
 
 Claims have low priority. They run and respond after the other operations in their turn. Each turn runs only a
 few claims, so that new requests are read in between.
@@ -159,7 +158,7 @@ class LoopEngine:
         answer(answered + left)
 
     def before_fork(self) -> None:
-        """Do nothing: the loop and its threads cannot be paused for a fork."""
+        """Do nothing. This engine needs no preparation for `fork()`, because the child never uses it."""
 
     after_fork_in_parent = before_fork  # nothing to resume in the parent
 
@@ -178,12 +177,15 @@ class LoopEngine:
                 self._loop.call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Run the queued operations, then commit unless more are expected or a sync is in progress."""
+        """Run the queued operations, and commit them when appropriate.
+
+        The commit is put off while a disk sync is in progress, or while operations keep arriving quickly.
+        """
         claims_max = CLAIMS_BESIDE_HEARTBEATS_MAX if self._ran_urgent else CLAIMS_PER_TURN_MAX
         self._turn_planned = self._ran_urgent = False
         if self._closed:
             return
-        self._deliver_synced()
+        self._deliver_synced()  # the sync thread's callback may be queued behind many socket reads
         due = len(self._queue) + min(len(self._low_priority), claims_max)
         if self._syncing is None and due >= SPLIT_VERBS_MIN and not self._is_disk_fast:
             self._run_queued(due // 2)
@@ -219,7 +221,10 @@ class LoopEngine:
         )
 
     def _run_immediately(self, job: Job) -> None:
-        """Run, commit and sync a high-priority operation immediately. Earlier commits are synced too."""
+        """Run a high-priority operation now, commit it, sync the disk and deliver its outcome.
+
+        Operations that were already waiting for a commit or a sync are completed with it.
+        """
         self._ran_urgent = True
         self._queue.appendleft(job)
         self._run_queued(1)
@@ -272,9 +277,10 @@ class LoopEngine:
         self._writer.run_callbacks()
 
     def _run_each(self, jobs: list[Job]) -> list[Job]:
-        """Roll back after an unexpected error, and rerun each job in its own transaction.
+        """Roll back after an unexpected error, and rerun each operation in its own transaction.
 
-        Returns the jobs that ran. A job is queued again if another process holds the write lock.
+        Returns the jobs that now have a result or an error. Jobs that were blocked by another process's write
+        lock are queued again instead.
         """
         self._writer.rollback()
         ran = []
@@ -310,10 +316,9 @@ class LoopEngine:
             self._loop.call_soon_threadsafe(self._deliver_synced)
 
     def _deliver_synced(self) -> None:
-        """Deliver the outcomes of the jobs whose commits are now on disk.
+        """If the background sync has finished, deliver the outcomes that were waiting for it.
 
-        The sync thread schedules this as a callback, but the callback may be queued behind many socket reads.
-        `_turn` therefore also calls this before and after running operations.
+        It is safe to call this at any time.
         """
         if not self._is_synced:
             return

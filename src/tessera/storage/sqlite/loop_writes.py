@@ -72,7 +72,7 @@ class SqliteLoopWrites:
         return future
 
     def forget_changes(self) -> None:
-        """Record the store's current version, so that `changed()` waits for a new commit."""
+        """Remember the store's latest commit, so that `changed()` waits for a newer one."""
         self._version = self._engine.version()
 
     async def changed(self, queues: Collection[str]) -> None:
@@ -113,7 +113,7 @@ class SqliteLoopWrites:
             self._threads.submit(self._finish_in_thread, jobs, left)
 
     def _finish_in_thread(self, jobs: list[Job], left: list[Job]) -> None:
-        """Run the jobs in `left`, wait until the outcomes of all `jobs` are on disk, and deliver them."""
+        """Run the unfinished jobs in `left`, sync the disk, then deliver the outcomes of all `jobs`."""
         failure = None
         try:
             if left:

@@ -54,7 +54,7 @@ def migrate(connection: apsw.Connection, runtime: Runtime, directory: Path = MIG
 def upgraded(connection: apsw.Connection) -> Unavailable | None:
     """Return an error if a newer version of Tessera has upgraded the open store, otherwise None.
 
-    Call this to explain an unexpected failure.
+    Call this after a statement fails unexpectedly, to check whether a changed schema is the cause.
     """
     try:
         version = connection.execute("select max(version) from migrations").get
@@ -109,7 +109,7 @@ def _is_of_this_version(connection: apsw.Connection, version: int) -> bool:
 
 
 def _step(connection: apsw.Connection, runtime: Runtime, known: list[Migration]) -> bool:
-    """Create the schema or apply the next migration. Return True if the store is up to date."""
+    """Create the schema or apply the next migration. Return False if it must be called again."""
     if not connection.execute("select count(*) from sqlite_schema").get:
         connection.execute(f"pragma application_id = {APPLICATION_ID}")
         connection.execute(schema(known))

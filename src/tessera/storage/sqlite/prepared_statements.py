@@ -50,11 +50,8 @@ class Prepared:
             remembered.rows.clear()
 
     def save_all(self, rows: Sequence[Any]) -> int:
-        """Run the statement once for each row. Return the number of runs that changed something.
-
-        `total_changes()` would give the wrong number. SQLite delays writes to the FTS5 search index until the
-        next statement starts, so the total would also count those earlier writes.
-        """
+        """Run the statement once for each row. Return the number of runs that changed something."""
+        # Not `total_changes()`: it would also count earlier FTS5 writes, which SQLite delays until now.
         bind, changes, changed = self.bind_row, self.connection.changes, 0
 
         def bindings() -> Iterator[Any]:
@@ -82,7 +79,8 @@ class Prepared:
 class Remembered(Prepared):
     """A query that caches its results.
 
-    In the `.sql` file, the query's `remembered until` line names the statements that clear the cache.
+    The cache is cleared when certain write statements run. The `.sql` file lists them in a `-- remembered
+    until:` comment above the query.
     """
 
     __slots__ = ("rows",)

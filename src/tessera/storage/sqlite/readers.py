@@ -1,6 +1,6 @@
 """Read-only connections, so that long queries do not block the writer.
 
-A query returns only once everything it saw would survive a power cut, whichever process wrote it.
+A query's result is held back until the data that it read is on disk, whichever process wrote that data.
 """
 
 from __future__ import annotations
@@ -45,14 +45,15 @@ class SqliteSnapshot(ReadOnly):
 
 
 class _SnapshotLost(Exception):
-    """A checkpoint overwrote data that a query was reading.
+    """SQLite overwrote data that a query was still reading, so the query must be rerun.
 
-    A file lock normally prevents this, but other code in this process dropped the lock.
+    A file lock normally prevents this. The lock is lost if other code in this process opens and closes the
+    store's files.
     """
 
 
 class Reader:
-    """A read-only connection. It remembers the last database version that is known to be on disk."""
+    """A read-only connection that returns results only after the data that they are based on is on disk."""
 
     def __init__(self, path: str, writer: Writer) -> None:
         self._locks, self._disk = writer.locks, writer.disk
@@ -64,10 +65,10 @@ class Reader:
         self.durable_version: int | None = None
 
     def read(self, query: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
-        """Run a query in its own transaction. Before returning, make sure that the data it read is on disk.
+        """Run a query in its own transaction, and return its result once the data that it read is on disk.
 
-        The query gets a timestamp that is at least as late as all the data it sees. If a checkpoint
-        overwrites the query's snapshot, block checkpoints and run the query again.
+        In the rare case that SQLite overwrites the data during the query, the query is rerun with WAL
+        checkpoints blocked.
         """
         try:
             result, version = self._run_query(query, runtime, args)
@@ -105,10 +106,8 @@ class Reader:
     def _begin(self) -> tuple[bytes, int]:
         """Begin a read transaction. Return the -shm file's header and the last stored timestamp.
 
-        The header shows where the snapshot ends in the write-ahead log. If a commit lands between reading the
-        header and taking the snapshot, this method starts over. After too many tries, it returns the outdated
-        header. That is safe: at worst, the caller wrongly concludes that its snapshot was overwritten, and
-        reruns the query.
+        The header records the state of the write-ahead log at the start of the transaction. Under heavy
+        writes it may be slightly out of date, which at worst causes a needless rerun of the query.
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()

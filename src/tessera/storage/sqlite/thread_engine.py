@@ -34,7 +34,7 @@ _LOST = (
 
 
 class Done:
-    """A completed result, cheaper to create than a `Future`."""
+    """A stand-in for a `Future` whose operation has already finished. It is cheaper to create."""
 
     __slots__ = ("_outcome",)
 
@@ -84,7 +84,7 @@ class DirectEngine:
             raise
         if job.outcome is AGAIN:
             raise Unavailable(
-                "the operation did not run, because the writing thread was interrupted", definite=True
+                "the operation did not run: the writing thread was interrupted; try again", definite=True
             )
         if not job.provisional:
             self._writer.wal.cover(job.number)
@@ -106,8 +106,9 @@ class DirectEngine:
         """Run `jobs` as a batch and set their outcomes, which may not be on disk yet.
 
         The jobs share one transaction if possible, and are otherwise retried one by one. If `wait` is False,
-        this neither retries nor waits for a lock or a disk sync. Jobs that did not finish keep the outcome
-        `AGAIN`, and must be run again.
+        this neither retries nor waits for a lock or a disk sync.
+
+        Set each job's outcome to `AGAIN` beforehand. If it is still `AGAIN` afterwards, run the job again.
         """
         alone = Waiter(None)
         try:
@@ -121,7 +122,7 @@ class DirectEngine:
         return self._writer.wal.synced >= max(job.number for job in jobs)
 
     def make_durable(self, jobs: list[Job]) -> None:
-        """Wait until the jobs' outcomes are on disk."""
+        """Wait until the commits that contain the operations in `jobs` are on disk."""
         self._writer.wal.cover(max(job.number for job in jobs))
 
     def version(self) -> object:

@@ -25,7 +25,7 @@ ENDING: Final = ".moving"  # the file name suffix until the copy is complete
 
 
 class _Endpoint(BaseEndpoint):
-    """The base class for the SQLite source or target of a store move. It locks the file exclusively."""
+    """The base class for a SQLite file that a store is moved from or to. It locks the file exclusively."""
 
     def __init__(self, path: str, flags: int, in_use: str) -> None:
         self.connection = apsw.Connection(path, flags=flags)

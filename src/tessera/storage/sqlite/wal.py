@@ -47,10 +47,9 @@ class Wal:
             os.close(directory)
 
     def commit(self) -> int:
-        """Assign the next number to a commit that may not be on disk yet, and return the number.
+        """Register that a new commit, by any process, is in the log. Return a sequence number for it.
 
-        Pass the number to `cover()` to wait until the commit is synced. The commit may have been made by any
-        process.
+        Pass the number to `cover()` to wait until the commit is on disk.
         """
         with self._numbering:
             self.committed += 1

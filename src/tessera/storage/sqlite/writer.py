@@ -1,8 +1,10 @@
 """The single SQLite write connection and its transactions.
 
-Several operations may share a commit. Their task counts and events are buffered and written once, just before
-the commit. An operation raises errors only before its first write, so a failed operation has nothing to undo
-and needs no savepoint. Commits do not sync the disk: `wal.py` decides when a result may be returned.
+Several operations may share a commit. Events and per-queue task counters are buffered and written once, just
+before the commit. An operation raises errors only before its first write, so a failed operation has nothing
+to undo and needs no savepoint.
+
+A commit does not sync the disk. The caller must wait for a sync (see `wal.py`) before it returns a result.
 """
 
 from __future__ import annotations
@@ -50,10 +52,10 @@ class SqliteTransaction(PendingTransaction):
         self.renew(0)
 
     def renew(self, overdue_processed: int) -> None:
-        """Reset this object's timestamp and write flag, to reuse it for the next operation.
+        """Reset this object so that it can be reused for the next operation or retry.
 
-        `overdue_processed` is the number of timed changes, such as lease expiries, already applied for that
-        operation.
+        `overdue_processed` carries over how many expired leases and other due items that operation has
+        processed.
         """
         self.now = self._writer.clock.instant()
         self.overdue_processed = overdue_processed
@@ -201,18 +203,19 @@ class Writer:
             raise translate_error(error) from error
 
     def attempt(self, jobs: list[Job]) -> None:
-        """Run jobs in the open transaction and set their outcomes.
+        """Run jobs in the open transaction and set each job's outcome to a result or a `TesseraError`.
 
-        An outcome is a result, a `TesseraError`, or `AGAIN`. `AGAIN` means that the job must be rerun,
-        because more lease expiries and other timed changes had to be applied first than one call allows.
+        A job that is still clearing a large backlog, such as expired leases, gets the outcome `AGAIN`.
+        Commit, then run that job again.
         """
         run_grouped(jobs, self._run_operation)
 
     def _run_operation(self, job: Job, verb: Verb, args: tuple[Any, ...]) -> Any:
         """Run an operation and return its result or error.
 
-        If the operation raises `Overdue`, first apply the timed changes that are due, such as lease expiries,
-        then rerun it. Returns `AGAIN` if there are too many for one call.
+        An operation raises `Overdue` if expired leases or due retries must be processed first. This processes
+        them and reruns the operation. If the backlog is too large for one transaction, it returns `AGAIN`
+        instead.
         """
         tx = self._transaction
         tx.passed_over.clear()
@@ -237,10 +240,10 @@ class Writer:
         return AGAIN
 
     def commit(self) -> int:
-        """Write the task counts, events and timestamp, and commit. Return the commit's number.
+        """Write the buffered counters and events, and commit. Return a commit number.
 
-        The caller must not deliver the results until that commit is on disk. A transaction that wrote nothing
-        has no number of its own, so it returns the number of the latest commit that it could see.
+        Pass the number to `Wal.cover` before delivering any operation's result. If nothing was written, the
+        number is that of the latest commit visible to the transaction.
         """
         pending = self.pending
         if self.watch is not None and (pending.ready or pending.events or self._foreign):
@@ -275,7 +278,7 @@ class Writer:
         self.forget()
 
     def forget(self) -> None:
-        """Clear the cached rows and each queue's cached next deadline."""
+        """Clear the cached rows, and the cached time of each queue's next lease expiry or due retry."""
         self.alarms.clear()
         for statement in self.prepared.values():
             if isinstance(statement, Remembered):
