@@ -180,7 +180,10 @@ class Replay:
                     if entry.name == call.name
                     else f"it was {entry.name!r} and is now {call.name!r}"
                 )
-                raise CodeChanged(self._task_id, f"step {call.position} differs from its record: {found}")
+                raise CodeChanged(
+                    self._task_id,
+                    f"step {call.position} differs from its record in an earlier attempt: {found}",
+                )
 
 
 def _is_same(one: object, other: object) -> bool:

@@ -1,7 +1,8 @@
 """Compute the dependency graph of a plan's tasks, and the order in which one agent runs them.
 
-Each item has a start node and an end node. Its children wait for its start, and its end waits for its
-children. A dependency between two groups is therefore a single edge, regardless of their size.
+Each plan item has two nodes in the graph: its start and its end. Nested items wait for their parent's start,
+and the parent's end waits for them. Making one phase wait for another then takes a single edge, however many
+items they contain.
 """
 
 from __future__ import annotations
@@ -75,10 +76,10 @@ def _edges(plan: Plan) -> dict[_Node, list[_Node]]:
 
 
 def _in_order(items: Sequence[Item], sources: dict[_Node, list[_Node]]) -> list[_Node]:
-    """Topologically sort the end nodes of open items, and all nodes that depend on them.
+    """Sort the dependency graph topologically. Each item has two nodes, for its start and its end.
 
-    Raises `InvalidRequest` for a cycle among these nodes. Other nodes delay no task, so their cycles are
-    ignored.
+    Only the ends of unfinished items, and the nodes that depend on them, are included. Raise `InvalidRequest`
+    if these form a cycle.
     """
     targets: dict[_Node, list[_Node]] = defaultdict(list)
     for node, earlier in sources.items():
@@ -128,10 +129,10 @@ def _cycle_error(items: Sequence[Item], sources: dict[_Node, list[_Node]], stuck
 def _joined(
     item: Item, after: Sequence[Step], joins: dict[tuple[Step, ...], Step], steps: list[Step]
 ) -> Sequence[Step]:
-    """Combine the dependencies in `after` into one join (a task that only waits), returned in a list.
+    """Return a one-element list with a join: a no-op task that waits for all of `after`.
 
-    Joins are nested as needed to respect the dependency limit. `joins` caches them for reuse, and newly
-    created joins are appended to `steps`.
+    A task can have at most 100 dependencies, so larger sets need a tree of joins. New joins are appended to
+    `steps`, and cached in `joins` for reuse.
     """
     while len(after) > 1:
         size = DEPENDENCIES_PER_TASK_MAX
@@ -155,7 +156,8 @@ def _without_unused_joins(steps: Sequence[Step]) -> list[Step]:
 def _chained(steps: Iterable[Step]) -> list[Step]:
     """Make the tasks run one at a time, by giving each the previous task as its only dependency.
 
-    `steps` must already be in dependency order. Join steps are dropped.
+    `steps` must already be in dependency order. Joins (no-op tasks that bundle dependencies) are no longer
+    needed, and are dropped.
     """
     chained: list[Step] = []
     for step in steps:

@@ -27,7 +27,7 @@ _DECORATION: Final = re.compile(r"\(\d+/\d+\)|[*_`:\u2600-\u27bf\ufe0f\U0001f300
 
 
 class Source(Struct, frozen=True, omit_defaults=True):
-    """Identifies the plan item that a task was created from. Stored in `brief`, the task's input."""
+    """Identifies the plan item that a task was created from. It is stored in the task's input."""
 
     id: str
     file: str  # relative to its repository, or else absolute; empty for a pipe
@@ -74,7 +74,10 @@ def source_in(brief: object) -> Source | None:
 
 
 def text_digest(text: str) -> str:
-    """Hash a title or heading, ignoring case, spacing, emphasis, progress marks and dependencies."""
+    """Hash a title or heading, ignoring case, spacing and formatting.
+
+    Annotations such as "(2/5)" and "(depends on T001)" are ignored too.
+    """
     text = unicodedata.normalize("NFC", text).casefold()
     return digest(*_DECORATION.sub("", _DEPENDENCIES.sub("", text)).split())
 
@@ -90,7 +93,10 @@ def repository_of(path: Path) -> Path | None:
 
 
 def _without_key(item: Item) -> str:
-    """Return a title without its leading id, so that renumbering a plan keeps its tasks."""
+    """Return an item's title without a leading number such as "T012".
+
+    Task ids are hashed from the result, so renumbering a plan does not change them.
+    """
     first, _, rest = item.title.partition(" ")
     return rest if rest and first.strip("*_`[]:.)") == item.key else item.title
 

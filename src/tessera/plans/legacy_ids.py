@@ -59,7 +59,7 @@ class LegacyItem:
 
 
 def outline_of(text: str) -> tuple[str, str]:
-    """Return the first line of an item and of its parent, given the text stored in the item's task."""
+    """Extract the first lines of a plan item and of its parent from an old task's instructions."""
     return text.partition("\n")[0], text.partition(_PART_OF)[2].partition("\n")[0]
 
 

@@ -31,7 +31,10 @@ class StoredTasks:
         self.from_plans = [task for task in self.by_id.values() if _is_from_plan(task)]
 
     def latest(self, task_id: str) -> TaskView | None:
-        """Return a task or, if it was requeued, its last successor. Return None if it is not stored."""
+        """Return the task `task_id`, or its newest replacement if it was requeued.
+
+        Return None if the task is not stored.
+        """
         task = self._successors.get(task_id) or self.by_id.get(task_id)
         while task is not None and task.task_id in self._successors:
             task = self._successors[task.task_id]
@@ -50,7 +53,8 @@ class StoredTasks:
 def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
     """Map each unfinished item of `plan` to the id of its existing task, if it has one.
 
-    Adds a warning to the plan for each item that was matched after it apparently moved.
+    If an item seems to have moved to another heading, parent or file, it keeps its task, and a warning is
+    added to the plan.
     """
     sources = identity.sources_of(plan)
     unclaimed = {  # a replacement overwrites its predecessor
@@ -74,7 +78,11 @@ def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
 
 
 def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source, str]]) -> dict[Item, str]:
-    """Match items that have moved to another heading or parent, or whose file was renamed."""
+    """Find the existing task ids of items that moved to another heading, parent or file.
+
+    `missing` holds the items with no task yet, and `unclaimed` the tasks with no item. They are paired by
+    title.
+    """
     if not missing or not unclaimed:
         return {}
     headings = {identity.text_digest(line.strip("# ")) for line in plan.text.split("\n")} | {""}
@@ -103,7 +111,8 @@ def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source
 def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> str | None:
     """Detect a renamed plan file, and return its old name or None.
 
-    The old file must no longer exist, and its stored tasks must match more than half of the `missing` items.
+    `missing` holds the items that matched no task. An old name is accepted if that file no longer exists, and
+    its tasks match more than half of these items.
     """
     wanted = {(source.section, source.title) for source in missing.values()}
     shared = Counter(source.file for source in unclaimed if (source.section, source.title) in wanted)
@@ -115,10 +124,10 @@ def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> st
 
 
 def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
-    """Map the `missing` items to tasks that were created by earlier Tessera releases.
+    """Find the tasks that earlier Tessera releases created for the plan items in `missing`.
 
-    Those releases created a single task for all items with identical text. That task is matched to the first
-    such item. If the task is done, it is also matched to the duplicates under the same headings.
+    Return the task ids by item. Those releases gave all items with identical text one shared task, which is
+    assigned to the first of them. If it is done, identical items in the same section count as done too.
     """
     by_line = legacy_ids.items_by_line(plan.text) if missing else {}
     items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
@@ -147,7 +156,8 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
 def _is_from_plan(task: TaskView) -> bool:
     """Return True if the task was created from a plan item.
 
-    A copy made by a requeue counts only after retention has deleted the original task.
+    A requeue creates a copy of the task. To count each item once, the copy gives False as long as the
+    original is still stored.
     """
     if task.task_id.startswith(_GENERATED_PREFIX):
         return identity.SOURCE in task.brief and task.requeued_from is None
@@ -157,7 +167,7 @@ def _is_from_plan(task: TaskView) -> bool:
 def _has_title(text: str, item: Item) -> bool:
     """Return True if `text` contains the first two words of the item's title.
 
-    This rules out a line where the item starts but its title does not appear, such as a JSON object's `{`.
+    This is a sanity check that the old parser's `text` for a line describes the same item.
     """
     return all(word in text for word in re.findall(r"[A-Za-z]+", item.title)[:2])
 

@@ -43,7 +43,7 @@ class Item:
 
     @property
     def is_open(self) -> bool:
-        """True if the item is work still to do: it is not skipped, and is not just a group."""
+        """True if the item needs a task. False for a skipped item, or a mere container such as a phase."""
         return self.skipped is None and not self.is_group
 
     @property

@@ -1,4 +1,4 @@
-"""The settings that may end an item's first line: `alone=`, `effect=`, `after=` and `id=`."""
+"""Parse the settings at the end of a plan item's title: `alone=`, `effect=`, `after=` and `id=`."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ _PATH: Final = "path:"
 
 
 def take(item: Item) -> list[Remark]:
-    """Move the settings from the end of an item's title into its fields.
+    """Strip trailing settings such as `after=T001` from a plan item's title, and apply them.
 
-    Returns a warning for each setting that is misplaced, and therefore has no effect.
+    Return a warning for each setting that is misplaced, and therefore has no effect.
     """
     words = item.title.split()
     found: list[tuple[str, str]] = []

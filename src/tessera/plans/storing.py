@@ -36,10 +36,10 @@ class Status(StrEnum):
 
 @dataclass
 class Counts:
-    """The result of comparing a plan with a queue.
+    """The result of comparing a plan with the tasks in a queue.
 
-    `statuses` has the status of each unfinished item. `unlisted` has the queued tasks that came from some
-    plan, but match no item of this one.
+    `statuses` says for each unfinished item whether it is new, already queued and so on. `unlisted` has the
+    queued tasks from other plans, or from items since removed.
     """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
@@ -52,10 +52,10 @@ class Counts:
 
 
 def compare(store: Tessera, planned: Sequence[PlannedTask], queue: str) -> Counts:
-    """Compare the planned tasks with `queue` and return each item's status, without writing.
+    """Report which of the planned tasks are new, changed or already in `queue`, without writing.
 
-    This is a dry run of storing the plan. It modifies `planned` in memory: task ids are replaced with those
-    of matching stored tasks, and warnings are added to the plan.
+    This is a dry run of `store`. It still modifies `planned`: tasks take the ids of their stored versions,
+    and warnings are added to each task's `plan`.
     """
     return _Changes(store, planned, queue).counts
 
@@ -63,10 +63,11 @@ def compare(store: Tessera, planned: Sequence[PlannedTask], queue: str) -> Count
 def store(store: Tessera, planned: Sequence[PlannedTask], queue: str | None = None) -> Counts:
     """Enqueue the planned tasks that are new, update those that changed, and return their statuses.
 
-    Also modifies `planned` in memory: task ids are replaced with the stored ids, and warnings are added to
-    the plan.
+    This modifies `planned`: tasks take the ids of their stored versions, and warnings are added to each
+    task's `plan`.
 
-    `queue` is used only if `planned` is empty, to report the queued tasks that are no longer in the plan.
+    Each planned task names its own queue. `queue` is the fallback for an empty plan, so that leftover tasks
+    can still be reported.
     """
     queue = planned[0].request["queue"] if planned else queue
     if queue is None:
@@ -77,7 +78,7 @@ def store(store: Tessera, planned: Sequence[PlannedTask], queue: str | None = No
 
 
 class _Changes:
-    """The differences between a plan and a queue."""
+    """The enqueues, edits and cancellations that bring a queue's tasks in line with a plan."""
 
     def __init__(self, store: Tessera, planned: Sequence[PlannedTask], queue: str) -> None:
         self._store = store
@@ -181,8 +182,8 @@ class _Changes:
     def _has_started(self, task: TaskView) -> bool:
         """Return True if the task is running or finished, or has child tasks or a checkpoint.
 
-        An earlier claim alone does not count, because a worker may have claimed the task only to find that it
-        must wait.
+        Having been claimed is not enough. A worker may have released the task untouched, because the work of
+        its dependencies was not merged yet.
         """
         if task.state not in _UNSTARTED or task.children:
             return True
@@ -192,8 +193,7 @@ class _Changes:
     def _fingerprint(self, task_ids: Iterable[str]) -> int:
         """Return a hash of the unfinished tasks among `task_ids`, for detecting changed dependencies.
 
-        A join task (one that only waits) is replaced by its own dependencies, so grouping does not affect the
-        hash.
+        A join (a no-op task that bundles dependencies) hashes the same as the tasks that it bundles.
         """
         total = 0
         for task_id in task_ids:
@@ -210,9 +210,10 @@ class _Changes:
         return total
 
     def _cancel_replaced(self) -> None:
-        """Cancel the old versions of replaced tasks, and the join tasks that wait for them.
+        """Cancel the old versions of replaced tasks, and any no-op "join" tasks that wait for them.
 
-        Dependents are cancelled first, because cancelling a task's dependencies would make the task ready.
+        A cancelled dependency counts as ended, which would let its dependents start. Dependents are therefore
+        cancelled first.
         """
         obsolete: dict[str, None] = {}
         for task in self._stored.by_id.values():

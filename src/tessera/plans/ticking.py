@@ -47,7 +47,8 @@ def ticked(content: bytes, source: Source, is_task: IsTask) -> bytes:
 def tick_file(path: Path, source: Source, is_task: IsTask) -> None:
     """Check the checkbox of the item identified by `source`, editing the plan file in place.
 
-    Only single bytes are overwritten, so a crash cannot truncate the file, and its links and owner are kept.
+    Only single bytes are overwritten. A crash therefore cannot truncate the file, and its owner and hard
+    links are preserved.
 
     Raises `InvalidRequest` if the file is missing, cannot be parsed, no longer contains the item, or is being
     changed by another program.
@@ -61,7 +62,8 @@ def tick_file(path: Path, source: Source, is_task: IsTask) -> None:
         with path.open("r+b", buffering=0) as file:
             if file.read(len(before) + 1) != before:
                 raise InvalidRequest(
-                    f"another program changed {source.file} during the edit. Tick it by hand"
+                    f"another program changed {source.file} while the item was being marked as done. "
+                    "Tick the item by hand"
                 )
             for at in changes:
                 file.seek(at)
@@ -79,7 +81,8 @@ def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], by
         if encode(text) == content:
             return text, encode
     raise InvalidRequest(
-        f"{source.file} has an encoding in which saving would alter other text. Convert it to UTF-8"
+        f"the item cannot be marked as done, because the encoding of {source.file} would alter other "
+        "characters on saving. Convert it to UTF-8"
     )
 
 
@@ -91,8 +94,8 @@ def _content(path: Path) -> bytes:
 def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
     """Return the item of `plan` that `source` refers to, or raise `InvalidRequest`.
 
-    The item is matched by id. If it has moved and its id has changed, it is matched by title, among the items
-    that have no task of their own. That match must be unique.
+    An item's id changes when it moves, so the fallback is to match by title. Items whose current id belongs
+    to another stored task are ruled out, and exactly one must remain.
     """
     same_title = {
         item: other
@@ -103,7 +106,8 @@ def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
     found = found or [item for item, other in same_title.items() if not is_task(other.id)]
     if len(found) != 1:
         raise InvalidRequest(
-            f"the task's item was reworded or removed in {source.file}. If it is still there, tick it by hand"
+            f"the task's item was reworded or removed in {source.file}, so it was not marked as done. If it "
+            "is still there, tick it by hand"
         )
     return found[0]
 
@@ -111,7 +115,7 @@ def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
 def _finished_with(plan: Plan, item: Item) -> list[Item]:
     """Return `item`, and each enclosing group that is complete once `item` is done.
 
-    Returns [] if `item` is already done or otherwise skipped.
+    Return [] if `item` is already marked, for example as done or cancelled.
     """
     if item.skipped is not None:
         return []

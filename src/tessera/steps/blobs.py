@@ -1,8 +1,7 @@
 """The operations that store and read the large outputs of steps.
 
-A step's blob belongs to its task. It is stored in chunks, but is not listed among the store's blobs, so
-`get_blob` cannot read it. Until a recorded step refers to the blob, it counts as an unfinished upload and
-expires after an hour.
+A step's blob is private to its task, so `get_blob` cannot read it. Until a recorded step refers to the blob,
+it counts as an unfinished upload and expires after an hour.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ class _NewBlob(Struct, frozen=True):
 
 
 def put_step_blob(request: PutStepBlob, sha256: str | None = None) -> Operation[Blob]:
-    """Store up to 16 MiB of a step's output under a live lease.
+    """Store up to 16 MiB of a step's output. The caller must hold the task's lease.
 
     The blob is deleted after an hour, unless a recorded step of the task refers to it by then.
     """
@@ -78,7 +77,10 @@ def find(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
 
 
 def keep(tx: Transaction, blob: StepBlobRow) -> None:
-    """Stop a blob from expiring, because a step refers to it. Call this in the write phase."""
+    """Stop a blob from expiring, because a step now refers to it.
+
+    This writes, so call it only after the transaction has done all of its reads.
+    """
     if not blob.is_used:
         tx.save("save_step_blob", replace(blob, is_used=1))
         if blob.upload is not None:
@@ -86,7 +88,7 @@ def keep(tx: Transaction, blob: StepBlobRow) -> None:
 
 
 def as_blob(blob: StepBlobRow) -> BlobRow:
-    """Convert a step's blob to the row type that `stored_blobs` reads and verifies."""
+    """Convert a step's blob to a `BlobRow`, so that it can be read like any other blob."""
     return BlobRow(blob.sha256, blob.size, created_at=0, upload=blob.upload, stands_alone=0)
 
 
@@ -97,7 +99,7 @@ def stage_step_chunk(tx: Transaction, runtime: Runtime, caller: Caller, request:
 
 
 def publish_step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: _NewBlob) -> Blob:
-    """Finish uploading a step output blob by attaching the staged bytes to the task.
+    """Finish the upload of a large step output, and attach the resulting blob to the task.
 
     If a recorded step of the task already uses a blob with the same hash, the new copy is discarded.
     """

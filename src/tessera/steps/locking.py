@@ -1,6 +1,7 @@
 """Scheduling hints for step operations on PostgreSQL and D1.
 
-Only a worker that holds a lease calls `record_steps`, so it runs in the thread pool for lease holders.
+`record_steps` is called by workers with running tasks, so it runs in the thread pool that is reserved for
+their requests.
 """
 
 from __future__ import annotations

@@ -41,7 +41,7 @@ class NewStep(Model, frozen=True):
 
 
 class RecordSteps(Model, frozen=True):
-    """Steps to record under a live lease."""
+    """A request to record steps. The caller must hold the task's lease."""
 
     task_id: KnownId
     fencing_token: Token
@@ -68,8 +68,8 @@ class ReadSteps(Model, frozen=True):
 class Step(Answer, frozen=True):
     """A recorded step of a task.
 
-    `inherited` is true if a requeue copied the step from an earlier task. `attempt` is then the number of the
-    earlier task's attempt that recorded the step.
+    `attempt` is the number of the attempt that recorded the step. If `inherited` is true, a requeue copied
+    the step from an earlier task, and `attempt` refers to that task.
     """
 
     key: str
@@ -98,7 +98,7 @@ class Steps(Answer, frozen=True):
 
 
 class PutStepBlob(Model, frozen=True):
-    """A request to store part of a step's output under a live lease. The content is sent separately."""
+    """A request by the lease holder to upload part of a step's output. The bytes are sent separately."""
 
     task_id: KnownId
     fencing_token: Token

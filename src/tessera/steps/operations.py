@@ -21,10 +21,10 @@ UNKNOWN_MODEL: Final = "unknown"
 
 
 def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordSteps) -> StepsRecorded:
-    """Record the results of steps under a live lease.
+    """Record the results of a task's steps. The caller must hold the task's lease.
 
-    A step whose key is already recorded is ignored, so a repeated request adds nothing. Each new step that
-    has tokens or a cost also creates an LLM call record, which counts in `costs`.
+    A step whose key is already recorded is ignored, so a repeated request adds nothing. A new step's tokens
+    and cost are also recorded as an LLM call, so that cost reports include them.
     """
     columns = [stored_steps.columns(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
     task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)

@@ -19,7 +19,7 @@ _OVERHEAD_BYTES: Final = 1_000  # the fields of a step that are not measured, wi
 
 
 def columns(step: NewStep, where: str) -> dict[str, Any]:
-    """Validate a step, and return the column values that depend only on it.
+    """Validate a step, and return its column values. The caller adds the task, attempt and time.
 
     `where` is the step's path in error messages.
     """
@@ -77,8 +77,8 @@ def _digest(key: str, *documents: bytes) -> str:
 def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:
     """Validate a JSON document's size, syntax and depth, and return its text without reformatting.
 
-    The only change is that the character U+FDD0 is escaped. Tessera strips that character from the strings in
-    a request, so it would be lost when an export is imported into another store.
+    The only change is that a literal U+FDD0 character becomes its JSON escape. Tessera strips the literal
+    character from requests, so it would not survive an export and import.
     """
     text = bytes(document).replace("\ufdd0".encode(), rb"\ufdd0")
     if len(text) > bytes_max:

@@ -128,7 +128,7 @@ def temporary_store(world: World | None = None) -> Iterator[Tessera]:
 
 
 class LoopThread:
-    """The service's storage engine, running on an event loop in a background thread.
+    """Runs the async storage engine of `tessera serve` on an event loop in a background thread.
 
     This lets synchronous tests use the engine.
     """
@@ -150,11 +150,11 @@ class LoopThread:
             raise
 
     def submit(self, verb: Verb, *args: Any) -> Future[Any]:
-        """Run a write operation in the loop's current transaction.
+        """Schedule a write operation on the background thread's storage engine.
 
         Args:
-            verb: The operation's function.
-            *args: The arguments that follow the transaction and the runtime.
+            verb: The operation's function, which is called as `verb(transaction, runtime, *args)`.
+            *args: The function's remaining arguments.
 
         Returns:
             A future that resolves to the response once it is durable.
@@ -165,8 +165,8 @@ class LoopThread:
         """Run a read-only operation concurrently with the writer, and wait for it.
 
         Args:
-            look: The operation's function.
-            *args: The arguments that follow the transaction and the runtime.
+            look: The operation's function, which is called as `look(transaction, runtime, *args)`.
+            *args: The function's remaining arguments.
 
         Returns:
             The operation's response.

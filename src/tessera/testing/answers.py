@@ -24,9 +24,9 @@ TIMEOUT: Final = _Special.TIMEOUT  # in place of an answer: let the question tim
 
 
 class Answers:
-    """Answers the questions that tasks ask in a test, using `script`, the test's `approvals` argument.
+    """Gives scripted answers to the questions that tasks ask in a test.
 
-    `questions` lists what the tasks asked, in order.
+    `script` is the `approvals` argument of `run_task`. `questions` lists what the tasks asked, in order.
     """
 
     def __init__(self, store: Tessera, script: Approvals) -> None:
@@ -58,7 +58,10 @@ class Answers:
         answer = self._given[identity] = await answer if inspect.isawaitable(answer) else answer
         if answer is TIMEOUT:
             if (task.resume_at if announcement is None else announcement["deadline_us"]) is None:
-                raise AssertionError(f"the question {question!r} has no timeout, so it would wait forever")
+                raise AssertionError(
+                    f"the test answers TIMEOUT, but the question {question!r} has no timeout, so it would "
+                    "wait forever. Give the question a timeout, or answer it"
+                )
             return
         try:
             self._store.resume(task.task_id, plain_json(answer))

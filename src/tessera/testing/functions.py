@@ -33,7 +33,7 @@ class Functions:
 
     Attributes:
         error: The exception that the current attempt raised, or None.
-        violation: Set once a task has behaved differently in a replay, or a fake has the wrong type.
+        violation: The error for the first replay mismatch or wrongly typed fake, or None.
     """
 
     def __init__(self, steps: Mapping[Any, Any], tasks: Mapping[str, Any], *, replay: bool) -> None:
@@ -84,7 +84,9 @@ class Functions:
     def step_function(self, name: str, function: partial[Any]) -> partial[Any]:
         """Return the function to run for a step that has no recorded result."""
         if self._replaying is not None:
-            raise self._differs(self._replaying, f"a replay ran the step {name!r} again")
+            raise self._differs(
+                self._replaying, f"a replay ran the step {name!r} again instead of using a recorded result"
+            )
         self._step_names[name] = None
         if not (keys := [key for key in self._steps if key in (name, function.func)]):
             return function
@@ -98,7 +100,7 @@ class Functions:
     def _typed(
         self, fake: partial[Any], what: str, encode: Callable[[Any], Any], decode: Callable[[Any], Any]
     ) -> partial[Any]:
-        """Wrap a fake so that its result has the return type of the function that it replaces."""
+        """Wrap a fake step or task function, converting its result to the real function's return type."""
 
         def convert(value: Any) -> Any:
             with suppress(InvalidValue):
@@ -168,7 +170,7 @@ class Functions:
     def _begin_replay(self, context: Context, output: Any) -> bool:
         """Switch to replay mode if the task should be checked for determinism. Return True if so.
 
-        A task is checked if replay checks are on, it has finished, and it has recorded at least one step.
+        Only a finished task with at least one recorded step is checked, and only if replay checks are on.
         """
         if not self._checks_replay or isinstance(output, _WAITS):
             return False

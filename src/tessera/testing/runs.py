@@ -47,10 +47,10 @@ def run_task(
     Args:
         task: A synchronous or async function that is decorated with `@app.task`.
         *args: Its arguments.
-        approvals: The answers to questions: a list in the order of asking, a dict whose keys are parts of
+        approvals: The answers to questions: a list in the order of asking, a dict keyed by substrings of the
             questions, or a function of the question. The answer `TIMEOUT` lets a question time out.
         fake_steps: Fakes for steps, by the step's name or by its function.
-        fake_tasks: Fakes for child tasks and enqueued tasks, by task. They do not get the context.
+        fake_tasks: Fakes for child tasks and enqueued tasks, by task. They get all arguments but the context.
         check_replay: Replay each task that has steps once it has finished, as a worker would after a crash.
             The replay must run no step and return the same result.
         **kwargs: The task's keyword arguments.
@@ -131,7 +131,7 @@ def run_handler(
         handler: A function `(lease, context)`, or a worker whose handlers to use. Its store is not opened.
         brief: The task's input: a dict, a dataclass or a model.
         kind: The task's kind.
-        approvals: The inputs for each `Park`, as for `run_task`.
+        approvals: The answers to give when the task waits for input: a list, a dict or a function.
 
     Returns:
         The output as `result`, with the questions, cost and elapsed time.
@@ -154,13 +154,13 @@ async def run_handler_async(
         handler: A function `(lease, context)`, or a worker whose handlers to use.
         brief: The task's input: a dict, a dataclass or a model.
         kind: The task's kind.
-        approvals: The inputs for each `Park`, as for `run_task`.
+        approvals: The answers to give when the task waits for input: a list, a dict or a function.
 
     Returns:
         The output as `result`, with the questions, cost and elapsed time.
 
     Raises:
-        AssertionError: A `Park` has no valid input, a kind has no handler, or the task never ends.
+        AssertionError: A question has no valid answer, a kind has no handler, or the task never ends.
     """
     world = World()
     queues = handler._settings.queues if isinstance(handler, Worker) else ["test"]

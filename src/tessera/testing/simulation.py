@@ -119,13 +119,13 @@ class Simulation:
         )
 
     def settled(self, report: Report) -> None:
-        """Save the report of an attempt that has just ended, to be processed before the next claim."""
+        """Receive the worker's report of a finished attempt, and keep it for the simulation's next turn."""
         self._report = report
 
     def cannot_claim(self, trouble: TesseraError) -> None:
         """Fail the test by raising the error from a failed claim.
 
-        A real worker would retry, but on a temporary store the error cannot be a passing outage.
+        A real worker would retry, but a test's local store has no outages, so the error would only recur.
         """
         raise trouble
 
@@ -167,7 +167,10 @@ class Simulation:
             parks = [each.output for each in entries if (each.kind, each.name) == ("internal", "park")]
             await self._answers.answer(self._store.task(lease.task_id), parks[-1] if parks else None)
         if lease.attempts >= RUNS_PER_TASK_MAX and report.word != reports.DONE:
-            raise AssertionError(f"task {lease.kind} has not ended after {lease.attempts} runs") from error
+            raise AssertionError(
+                f"task {lease.kind} has not ended after {lease.attempts} runs; check it for an endless loop "
+                "of sleeps, questions or releases"
+            ) from error
 
     def _count_pause(self, lease: models.Lease, error: BaseException) -> None:
         self._pauses[lease.task_id] += 1
@@ -201,7 +204,10 @@ class Simulation:
             # Either a limit holds these tasks back, or the worker has no handler for them.
             response = self._store.claim_or_wait(sorted({task.queue for task in due}), "test")
             if isinstance(response, models.Lease):
-                raise AssertionError(f"the test has no handler for {response.kind} in queue {response.queue}")
+                raise AssertionError(
+                    f"the test has no handler for {response.kind} in queue {response.queue}; declare that "
+                    "task on the app or worker under test"
+                )
             times_us.append(now_us + response.retry_after_seconds * SECOND_US)
         next_us = min((time_us for time_us in times_us if time_us > now_us), default=None)
         if next_us is None:

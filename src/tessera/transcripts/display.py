@@ -30,7 +30,11 @@ class Block(NamedTuple):
 
 
 class Layout:
-    """Formats one task's transcript entries for display, in order, without repeating labels."""
+    """Formats one task's transcript entries for display, in order.
+
+    An entry's label, such as the command that produced it, is omitted if the previous entries make it
+    obvious.
+    """
 
     def __init__(self) -> None:
         self._previous: TranscriptEntry | None = None

@@ -18,7 +18,10 @@ ExitCode = Annotated[int, Meta(ge=-(2**32), le=2**32)]
 
 
 class NewTranscriptEntry(Model, frozen=True):
-    """An entry to append. `omitted_bytes` is how much text the writer has left out before it."""
+    """An entry to append to a transcript.
+
+    If the worker dropped text just before this entry, `omitted_bytes` is the size of that text.
+    """
 
     kind: EntryKind
     text: EntryText
@@ -28,7 +31,11 @@ class NewTranscriptEntry(Model, frozen=True):
 
 
 class AppendTranscript(Model, frozen=True):
-    """Entries for the current attempt's transcript. An attempt numbers its entries from 1."""
+    """A request to append entries to the current attempt's transcript.
+
+    `first_number` is the sequence number of the first of these entries. Numbering starts at 1 in each
+    attempt.
+    """
 
     task_id: KnownId
     fencing_token: Token
@@ -52,7 +59,10 @@ class ReadTranscript(Model, frozen=True):
 
 
 class TranscriptEntry(Answer, frozen=True):
-    """An entry of a transcript. `omitted_bytes` is how much text is missing before it."""
+    """An entry of a transcript.
+
+    Long transcripts are trimmed. `omitted_bytes` is the size of any text that was cut just before this entry.
+    """
 
     cursor: int
     attempt: int

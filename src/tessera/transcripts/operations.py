@@ -30,8 +30,7 @@ def append_transcript(
     """Append entries to the transcript of the attempt that holds the lease.
 
     Entries are numbered consecutively from `first_number`. A number that is already stored is skipped, so a
-    repeated request adds nothing. An attempt keeps its first and its last MiB: the entries in between are
-    deleted as new ones arrive.
+    repeated request adds nothing. Only the first and last MiB of each attempt's transcript are kept.
     """
     for index, entry in enumerate(request.entries):
         text_sizes.check_text_size(entry.text, f"entries[{index}].text", limits.TRANSCRIPT_ENTRY_BYTES_MAX)
@@ -95,6 +94,6 @@ def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
 def size_of(text: str) -> int:
     """Return an entry's size in bytes, but at least 1.
 
-    An entry's position in the transcript is the running total of sizes, and must be unique.
+    Entries are keyed by the running total of their sizes, so a size of 0 would give two entries the same key.
     """
     return max(1, len(text.encode()))

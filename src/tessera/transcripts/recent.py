@@ -1,4 +1,4 @@
-"""Read the latest transcript entries of a task and its related tasks, for the web UI's task page."""
+"""Read the latest transcript entries of a task, its retries and its merges, for the web UI."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ class Recent(NamedTuple):
 
 
 def recent(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> list[Recent]:
-    """Return the latest transcript entries of a task and of each related task, oldest task first.
+    """Return the latest transcript entries of a task and of its follow-up tasks, oldest task first.
 
-    Related tasks are its requeues, its merge tasks, and the tasks that returned it to its agent for changes.
+    Follow-up tasks retry the work, merge the branch, or make requested changes.
     """
 
     def lookup(task_id: str, follow: bool) -> TaskView:

@@ -26,10 +26,10 @@ Lookup = Callable[[str, bool], TaskView]  # gets a task by its id, or with True 
 
 
 class Step(NamedTuple):
-    """A task and its role in carrying out a task that the user added.
+    """One of the stored tasks that together carry out a user's request, with its `role`.
 
-    `role` is "task" (the original or a requeue), "landing" (a merge task) or "rework" (returned to the agent
-    for changes).
+    `role` is "task" (the original or a requeue), "landing" (a merge task) or "rework" (the agent makes
+    requested changes).
     """
 
     role: str
@@ -48,12 +48,13 @@ def derived_id(prefix: str, task_id: str) -> str:
 
 
 def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
-    """Return the original task for `task_id` with its requeues, merge tasks and rework tasks, in run order.
+    """Return the original task for `task_id` and all of its follow-up tasks, in run order.
 
-    Tasks that the caller cannot read are left out.
+    Follow-up tasks retry the work, merge the branch, or make requested changes. Tasks that the caller cannot
+    read are left out.
 
-    If all the returned tasks have ended, no more will follow. This holds because each task is enqueued before
-    its predecessor ends, and this function reads the predecessor first.
+    If all the returned tasks have ended, the list is final, because a task's follow-up is enqueued before the
+    task ends.
     """
     own = lineage = _lineage(lookup, task_id)
     while lineage and (derived := _DERIVED.fullmatch(lineage[0].task_id)):
@@ -76,7 +77,7 @@ def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
 
 
 def _lineage(lookup: Lookup, task_id: str) -> list[TaskView]:
-    """Return a task, the earlier tasks that it replaced and any that replaced it, oldest first."""
+    """Return a task's requeue history, from the original task to its latest replacement."""
     found: dict[str, TaskView] = {}
     for follow in (False, True):
         with suppress(NotFound, Forbidden):  # removed by retention, or in a queue that the key cannot read

@@ -24,7 +24,8 @@ class TranscriptRow(Row, frozen=True):
 class TranscriptEnd(Row, frozen=True):
     """Where a task's transcript ends: the last entry's byte position, attempt and entry number.
 
-    `used` is the number of bytes that the attempt has written so far, including overhead per entry.
+    `used` is the number of bytes that the attempt has written so far: its text, plus a fixed amount per
+    entry.
     """
 
     position: int
@@ -34,7 +35,7 @@ class TranscriptEnd(Row, frozen=True):
 
 
 class TranscriptSize(Row, frozen=True):
-    """The position and size of a transcript entry."""
+    """A transcript entry's size, and the byte offset in the transcript at which it ends."""
 
     position: int
     size: int

@@ -1,6 +1,7 @@
-"""The tasks that a user gave to a swarm, each combined with its retries, rework and merge tasks.
+"""Present each task that a user gave to a swarm as one unit, together with its follow-up tasks.
 
-The swarm, the CLI and the web UI share these definitions. In names, "landing" means a merge task.
+Follow-up tasks retry the work, merge the agent's branch (a "landing"), or have the agent make requested
+changes ("rework"). The swarm, the CLI and the web UI all use this package.
 
 Why: docs/decisions/web-ui.md#the-swarm-board-reads-only-the-store
 """

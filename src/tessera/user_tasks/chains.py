@@ -1,8 +1,7 @@
 """Group stored tasks into chains, one for each task that the user added.
 
-A chain holds the original task, a successor for each requeue, a rework task for each time that the branch was
-returned to its agent, and a merge task for each finished branch. The most recent of these decides the chain's
-status.
+A chain holds the original task and the follow-up tasks that retry it, merge its branch or make requested
+changes. The most recent task decides the chain's status.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ class Status(StrEnum):
 
 
 class Member(Protocol):
-    """The fields needed to group a stored task with its retries, rework and merge tasks."""
+    """The task fields that are needed to group a task with its follow-ups, such as retries and merges."""
 
     @property
     def task_id(self) -> str:
@@ -44,7 +43,7 @@ class Member(Protocol):
 
     @property
     def kind(self) -> str:
-        """The task's kind, such as "land" for a merge task."""
+        """The task's kind. Merge tasks have the kind "land"."""
 
     @property
     def state(self) -> str:
@@ -64,9 +63,10 @@ M = TypeVar("M", bound=Member)
 
 @dataclass
 class Chain(Generic[M]):
-    """A task that the user added, together with its requeues, rework tasks and merge tasks (`landings`).
+    """A task that the user added, together with its follow-up tasks.
 
-    `Snapshot.chains` never sets `status` to `BLOCKED`, because it does not read the tasks' open questions.
+    `tasks` holds the agent's tasks, including retries and requested changes. `landings` holds the merge
+    tasks. `Snapshot.chains` never sets `status` to `BLOCKED`; a caller that needs that status must detect it.
     """
 
     tasks: list[M]  # the original, its requeues and its send-backs
@@ -82,9 +82,9 @@ class Snapshot(Generic[M]):
 
     Attributes:
         members: The agents' tasks and the merge tasks, by id. Each queue's tasks are in order of creation.
-        outcomes: The outputs of finished merge tasks, by id. Successful merges may be left out.
-        unresolved: The ids of the dead tasks that were not dismissed.
-        replaced: The ids of the tasks that were replaced by a newer version from their plan.
+        outcomes: The outputs of finished merge tasks, by id. One without an entry counts as successful.
+        unresolved: The ids of the failed tasks that still need the user's attention.
+        replaced: The ids of the tasks that were superseded because the user edited the plan file.
     """
 
     members: Mapping[str, M]
@@ -93,7 +93,7 @@ class Snapshot(Generic[M]):
     replaced: Container[str]
 
     def chains(self, queues: Container[str]) -> list[Chain[M]]:
-        """Return a `Chain` of related tasks for each task that the user added to `queues`, oldest first."""
+        """Group each task that the user added to `queues` with its follow-up tasks, oldest first."""
         found: dict[str, Chain[M]] = {}  # by the deciding task
         counted: set[str] = set()
         for task in self.members.values():  # a task precedes those that continue it
@@ -109,9 +109,9 @@ class Snapshot(Generic[M]):
         return list(found.values())
 
     def _follow(self, chain: Chain[M], task: M) -> tuple[Status, str]:
-        """Add `task` and its later requeues, merge tasks and rework tasks to `chain`.
+        """Add `task` to `chain`, followed by the tasks that retry it, merge it or revise it.
 
-        Return the chain's overall status and, if it failed, the reason.
+        Return the overall status of the work and, if it failed, the reason.
         """
         task = chain.last = self._latest(task, chain.tasks)
         if task.state != "done":

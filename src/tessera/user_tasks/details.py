@@ -55,7 +55,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
         None,
     )
     if chain is None:
-        raise NotFound("this task is not on the swarm board")
+        raise NotFound("this task is not on the swarm board, which shows only the tasks of a swarm")
     maker, first = CardMaker(loader, stages, [chain]), chain.tasks[0]
     (card,) = maker.cards([(chain, stages.position(chain))])
     outputs = by_serial(tx, "last_outputs", [each for each in chain.tasks if each.row.state == DONE][-1:])

@@ -1,4 +1,4 @@
-"""Read a swarm's tasks from the store, along with their related requeues, rework and merge tasks."""
+"""Read a swarm's tasks from the store, with their follow-up tasks, such as retries and merges."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ _NO_SERIAL: Final = 2**53
 
 
 class Step(Struct, eq=False):
-    """A loaded task row (an agent's task or a merge task), with its queue and state as names."""
+    """An agent's task or a merge task, as loaded for the swarm board.
+
+    `queue` and `state` are the names for the numeric codes in `row`.
+    """
 
     row: TaskRow
     task_id: str
@@ -39,7 +42,8 @@ class Step(Struct, eq=False):
 def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
     """Return the names of the swarm queues that the caller may read.
 
-    A queue counts if a merge queue named "NAME.landing" exists and the caller may read that too.
+    A swarm's queue, such as "work", is recognized by its merge queue, "work.landing". The caller must be able
+    to read both.
     """
     queues = tasks.visible_queues(tx, caller)
     return with_landings(
@@ -48,7 +52,7 @@ def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
 
 
 def by_serial(tx: Transaction, statement: str, steps: Iterable[Step], **params: Any) -> dict[int, Any]:
-    """Run a SQL statement for the tasks in `steps`, and return its rows by `serial` (internal task id).
+    """Run a SQL statement for the given tasks, and return its rows by `serial` (internal task id).
 
     The statement must return at most one row per task.
     """
@@ -58,7 +62,7 @@ def by_serial(tx: Transaction, statement: str, steps: Iterable[Step], **params: 
 
 
 class Loader:
-    """Loads a swarm's tasks along with their related requeues, rework tasks and merge tasks.
+    """Loads a swarm's tasks, along with their follow-up tasks, such as retries and merges.
 
     Only tasks in swarm queues that the caller may read are loaded.
     """
@@ -100,7 +104,7 @@ class Loader:
         return is_complete
 
     def add(self, rows: Iterable[TaskRow]) -> None:
-        """Load the tasks in `rows`, plus their originals, requeues, rework tasks and merge tasks."""
+        """Load the tasks in `rows`, and all earlier and later tasks for the same work, such as merges."""
         while new := self._keep(rows):
             requeued = [step.row.serial for step in new if step.row.state in FAILED or step.row.requeued_from]
             self._lineages.load(requeued)
@@ -113,9 +117,9 @@ class Loader:
             ]
 
     def chains(self) -> list[Chain[Step]]:
-        """Group the loaded tasks into one `Chain` per task that the user added, oldest first.
+        """Group the loaded tasks so that each original is with its retries and merges, oldest first.
 
-        Chains are left out if the caller's API key does not permit the original task's kind.
+        A group is left out if the caller's API key does not permit the original task's kind.
         """
         for serial, step in self.steps.items():
             current = self.steps.get(self._lineages.current(serial), step)

@@ -1,4 +1,4 @@
-"""The task kinds, queue suffix, id prefixes and status messages that mark a swarm's tasks."""
+"""Naming conventions for a swarm's tasks and queues, such as the "land:" prefix of merge tasks."""
 
 from __future__ import annotations
 
@@ -16,15 +16,18 @@ _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
 
 
 def original_id(task_id: str) -> str:
-    """Return the original task's id for a merge or rework task: "land:again2:fix" gives "fix".
+    """Strip the prefixes from a follow-up task's id: "land:again2:fix" gives "fix".
 
-    If the original id has more than about 120 characters, the result is its hash.
+    A very long original id is hashed when a prefix is added, so in that case only the hash is returned.
     """
     return _PREFIXES.sub("", task_id)
 
 
 def with_landings(queues: Collection[str]) -> list[str]:
-    """Return the sorted names in `queues` whose merge queue, "NAME.landing", is also in `queues`."""
+    """Return the swarm queues among `queues`, sorted.
+
+    A swarm queue, such as "work", is one that has a merge queue, "work.landing".
+    """
     return sorted(name for name in queues if name + LANDING_QUEUE_SUFFIX in queues)
 
 

@@ -1,6 +1,7 @@
-"""Recognize the questions that a swarm's task posts to report a problem that blocks it.
+"""Recognize problem reports among the questions that a swarm's tasks ask.
 
-Such a question has a tag like "blocked:setup" in the `$comment` of its answer schema.
+A task that is blocked, for example by a failing setup command, tells the user by asking a question. Such a
+question has a tag like "blocked:setup" in the `$comment` of its answer schema.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _KINDS: Final = {TAG + kind: kind for kind in Kind}
 
 
 def kind_in(text: str, schema: Any) -> Kind | None:
-    """Return the kind of blocking problem that a question reports, or None for an ordinary question.
+    """Return the kind of problem if a question is really a blocked task's report, or else None.
 
     `text` is the question, and `schema` is its decoded answer schema.
     """
@@ -45,7 +46,8 @@ def kind_in(text: str, schema: Any) -> Kind | None:
 def subject_in(schema: Any) -> str:
     """Return what a blocked task's problem is about, such as the id of a failed dependency.
 
-    This is the text after the first space in the `$comment` of the question's answer `schema`.
+    `schema` is the answer schema of the question that reports the problem. For a `$comment` of
+    "blocked:dependency t_123", the result is "t_123".
     """
     return str(schema["$comment"]).partition(" ")[2]
 

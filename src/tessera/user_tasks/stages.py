@@ -50,7 +50,8 @@ FINAL_STAGES: Final = frozenset(_FINAL.values())
 class Ask(Struct, frozen=True):
     """A task's open question.
 
-    A blocked task also reports its problem in the form of a question. `problem` is then the kind of problem.
+    A task that cannot continue, for example because its setup command fails, also tells the user through a
+    question. `problem` is set only in that case.
     """
 
     question_id: str

@@ -62,7 +62,7 @@ class PullRequest(Struct, frozen=True):
 
     @property
     def link(self) -> str | None:
-        """The URL, or None unless it is an HTTP or HTTPS URL."""
+        """The URL if it is an HTTP or HTTPS URL, and otherwise None."""
         return self.url if _WEB_URL.fullmatch(self.url) else None
 
 
@@ -86,7 +86,7 @@ class ReviewState(Struct, frozen=True):
 
 
 class Advance(Struct, frozen=True):
-    """The part of a merge task's checkpoint that is saved when it updates the target branch.
+    """What a merge task saves in its checkpoint when updating the target branch.
 
     `check` is the check command that passed beforehand.
     """

@@ -58,9 +58,10 @@ class AskHistory(Struct, frozen=True):
 
 
 class History(Struct, frozen=True):
-    """One task's timeline of attempts and waits (`phases`), its steps and its costs.
+    """One task's history: its timeline, its steps and its costs.
 
-    `costs` maps a lease's fencing token to the cost of the LLM calls made under that lease.
+    `phases` lists the periods in which the task ran or waited. `costs` maps a lease's fencing token to the
+    cost of the LLM calls made under that lease.
     """
 
     phases: list[Phase]
@@ -70,10 +71,10 @@ class History(Struct, frozen=True):
 
 
 def details(tx: Transaction, runtime: Runtime, caller: Caller, request: AskDetails) -> Details:
-    """Return the titles, remarks and timelines of the requested tasks.
+    """Return each requested task's title, timeline, and question, error or cancellation reason.
 
-    An API key that belongs to a workspace gets no titles. Titles can quote a task's input, which such a key
-    may read only while it holds the lease.
+    A tenant's (workspace) API key gets no titles. Titles can quote a task's input, which such a key may read
+    only while it holds the lease.
     """
     serials = sorted({member.serial for member in (*request.named, *request.timed)})
     remarks = tx.all("workflow_remarks", serials=json_text(serials))

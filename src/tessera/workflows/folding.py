@@ -84,7 +84,7 @@ def fold(members: Sequence[Member]) -> list[Node]:
 
 
 def group(siblings: Sequence[Member], parent: Node | None = None) -> list[Node]:
-    """Group tasks by kind and by their position in the chain of dependencies."""
+    """Group sibling tasks into graph nodes, by their kind and their depth in the dependency graph."""
     nodes = []
     for stage, is_sequence in _stages(siblings):
         by_kind = defaultdict(list)

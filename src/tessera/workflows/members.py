@@ -1,4 +1,7 @@
-"""Load the tasks of a workflow that a caller may see. A requeued task appears once, as its replacement."""
+"""Load a workflow's tasks, leaving out those that the caller may not see.
+
+If a task was requeued, only the new task is listed.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,11 @@ FINISHED: Final = frozenset({"done", "dead", "cancelled"})
 
 
 class Member(Struct, eq=False):
-    """A task in a workflow. `cost_usd` and `first_created_at` include the tasks that it replaced."""
+    """A task in a workflow.
+
+    If the task was created by a requeue, `cost_usd` includes the earlier tasks' costs, and `first_created_at`
+    is when the original was created.
+    """
 
     serial: int
     task_id: str
@@ -161,7 +168,7 @@ def _link(
 ) -> list[Member]:
     """Set each workflow task's `parent`, `children` and `dependencies`, and return the tasks.
 
-    If a parent was requeued from scratch, the children of its earlier run are left out.
+    If a parent was restarted with `from_scratch`, which discards its progress, its old children are left out.
     """
     kept = set()
     for row in rows:

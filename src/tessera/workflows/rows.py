@@ -31,7 +31,7 @@ class RemarkRow(Row, frozen=True):
 
 
 class TransitionRow(Row, frozen=True):
-    """An event of a task, without its data."""
+    """One event in a task's history, without the event's JSON payload."""
 
     task_id: str
     at: int

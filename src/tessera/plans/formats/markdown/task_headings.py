@@ -15,7 +15,7 @@ _STATUS: Final = re.compile(r"^[-* ]*+Status[*: ]++(.*)", re.M)
 
 
 def matches(document: Document) -> bool:
-    """Return True if several headings are numbered tasks."""
+    """Return True if at least two headings have the form "Task N"."""
     return sum(bool(_TASK.match(section.title)) for section in document.sections) > 1
 
 

@@ -40,7 +40,7 @@ class Builder:
     def add(self, entry: Entry) -> None:
         """Add an item to the plan.
 
-        An item without a title is skipped. This produces a warning, unless the item was already skipped.
+        An open item without a title is marked as skipped, with a warning.
         """
         item = entry.item
         item.title = " ".join(item.title.split())
@@ -108,17 +108,20 @@ class Builder:
                 self.plan.remarks.append(Remark(item.place, f"the parent {entry.parent} is not in the file"))
 
     def _drop_links_to_parents(self, item: Item) -> None:
-        """Remove an item's duplicate dependencies, and any on its ancestors, which would form a cycle."""
+        """Clean up `item.after`: remove duplicates, and links to the item's own ancestors.
+
+        A parent waits for its children, so such a link would form a cycle.
+        """
         ancestors = _ancestors(item)
         if not item.skipped and any(other in ancestors for other in item.after):
             self.warn(item.place, f"{item.label} is blocked by its own parent: that link is ignored")
         item.after = [other for other in dict.fromkeys(item.after) if other not in ancestors]
 
     def _adjust_state(self, item: Item) -> None:
-        """Update `item.skipped` based on the item's parent and dependencies.
+        """Decide whether `item` gets a task, now that its parent and dependencies are known.
 
-        An item marked as blocked is not skipped if it has an unfinished dependency to wait for. An item whose
-        parent was dropped is dropped too.
+        A "blocked" item normally gets no task. If an unfinished dependency explains the block, it does get
+        one, which waits for that dependency. If an item's parent was cancelled, the item is cancelled too.
         """
         if item.skipped == vocabulary.BLOCKED and any(
             isinstance(other, Item) and other.skipped not in (DONE, DROPPED) for other in item.after

@@ -1,4 +1,7 @@
-"""Reject structured data in an unknown format, so that its lines are not read as tasks."""
+"""Reject structured data, such as CSV or YAML, that is not in a known plan format.
+
+Otherwise the file would be read as plain text, and each of its lines would become a task.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +65,10 @@ def largest_array(document: Any) -> str | None:
 
 
 def refuse_other_data(text: str, file: str, formats: Sequence[str]) -> None:
-    """Raise `InvalidRequest` if the file is CSV, YAML, TOML or XML, judging by its name and content."""
+    """Raise `InvalidRequest` if a file that matched no plan format is CSV, YAML, TOML or XML.
+
+    This keeps each line of the data from becoming a task. The message lists `formats` as the supported ones.
+    """
     lines = tables.first_lines(text)
     if not "".join(lines).strip():
         return
