@@ -23,7 +23,7 @@ def test_put_and_get(cli, store) -> None:
     ]
     assert cli("records", "stores").stdout == "facts\n"
     rejected = cli("records", "put", "facts", "capital", "1", code=1)
-    assert rejected.stderr == "error: version_conflict: the record is at version 2\n"
+    assert rejected.stderr.startswith("error: version_conflict: the record is at version 2,")
     assert "not_found" in cli("records", "get", "facts", "absent", code=1).stderr
 
 
@@ -53,7 +53,7 @@ def test_put_batch_is_atomic(cli, store, tmp_path) -> None:
 
     assert len(cli.json("records", "put-batch", str(lines))["records"]) == 3
     rejected = cli("records", "put-batch", "-", input=json.dumps(writes[::-1]).encode(), code=1)
-    assert rejected.stderr == "error: version_conflict: writes[0]: the record is at version 1\n"
+    assert rejected.stderr.startswith("error: version_conflict: writes[0]: the record is at version 1,")
 
 
 def test_feeds(cli, store) -> None:

@@ -36,8 +36,8 @@ def text_of(path: Path) -> str:
 def json_object(path: Path) -> dict[str, Any]:
     """Return the JSON object in a file, or an empty dict if the file is missing or blank.
 
-    Raises `InvalidRequest` if the file is not a JSON object or has a duplicate key. With duplicates, Tessera
-    might edit one value while the agent reads the other.
+    Raises `InvalidRequest` if the file is not a JSON object. Duplicate keys are rejected too, because it is
+    unclear which of the values takes effect.
     """
     text = text_of(path)
     try:

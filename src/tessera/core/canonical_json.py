@@ -185,8 +185,9 @@ def ordered_json(value: object) -> bytes:
 def request_json(operation: str, fields: object) -> bytes:
     """Encode the request `fields` of an operation as JSON.
 
-    Keys are normally sorted. For `ask` and `park` they keep their order, because the web UI builds an answer
-    form from the request's JSON Schema and shows the fields in that order.
+    Keys are sorted, except for the operations `ask` and `park`. These two ask a person a question and may
+    include a JSON Schema for the answer. The web UI shows its input fields in the schema's order, so that
+    order is preserved.
     """
     return ordered_json(fields) if operation in ("ask", "park") else strict_json(fields)
 

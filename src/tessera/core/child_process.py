@@ -1,8 +1,10 @@
 """Run a child process in its own process group, which never outlives the current process.
 
+A small watchdog process kills the group if the current process dies.
+
 Signals are sent to a process group by its id, which the system can reuse once the group's leader is reaped.
 To avoid signalling an unrelated group, cleanup always happens in this order: wait without reaping, signal the
-group, stop the watchdog process, reap.
+group, stop the watchdog, reap.
 """
 
 from __future__ import annotations

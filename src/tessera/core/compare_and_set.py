@@ -12,5 +12,7 @@ def next_version(current: int | None, expected: int | None, what: str) -> int:
     """
     if current != expected:
         state = "does not exist" if current is None else f"is at version {current}"
-        raise VersionConflict(f"the {what} {state}", current_version=current)
+        raise VersionConflict(
+            f"the {what} {state}, which is not what the write expected", current_version=current
+        )
     return 1 if current is None else current + 1

@@ -108,8 +108,8 @@ def _unknown_field(model: type[Struct], name: str, path: str, elsewhere: Collect
 
     The message suggests a similar name or lists the valid fields.
 
-    `name` and `path` are parsed from msgspec's error text, and an unusual field name can make that parse go
-    wrong. If `path` does not exist in `model`, the parse is assumed to be wrong, and neither is reported.
+    `name` and `path` are parsed from msgspec's error text, which an unusual field name can garble. If `path`
+    does not exist in `model`, return a generic "Unknown field" message and an empty path.
     """
     if not _structs_at(model, path):
         path = name = ""

@@ -112,11 +112,11 @@ class Forbidden(TesseraError):
 
 
 class ScopeDenied(TesseraError):
-    """The API key lacks the required effect class or scope, or does not hold the lease.
+    """The API key lacks a required permission, or does not hold the lease.
 
-    An effect class is the kind of side effects that a task may have, such as `write-repo`. A scope is an
-    extra permission, such as `admin`. Retrying will not help. Use a key with the required permission. To act
-    on a lease, use the key that claimed the task.
+    A key may be limited to tasks with certain side effects (effect classes, such as `write-repo`), and some
+    operations need a scope, such as `admin`. Retrying will not help. Use a key with the required permission.
+    To act on a lease, use the key that claimed the task.
     """
 
     code, status, title, definite = "scope_denied", 403, "Scope denied", True
@@ -214,8 +214,8 @@ class Unavailable(TesseraError):
             detail: The error message.
             definite: True if the request is known to have changed nothing.
             inside: Information for the store's operator only, such as the database address. It is included in
-                `str(error)`, and so in CLI output and logs, but never in a problem document.
-            **extra: Additional fields for the problem document.
+                `str(error)`, and so in CLI output and logs, but never in an HTTP response.
+            **extra: Additional fields for the HTTP error response.
         """
         super().__init__(detail, **extra)
         self.definite = definite

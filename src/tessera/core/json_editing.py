@@ -38,9 +38,10 @@ def edited(text: str, after: Any) -> str:
 
 
 def _edit_once(text: str, at: int, before: Any, after: Any) -> str:
-    """Make one edit that brings `before` closer to `after`, and return the new text.
+    """Fix the first difference between `before` and `after` in `text`, and return the new text.
 
-    `before` is the JSON value at offset `at`. The edit adds, removes or replaces one value inside it.
+    `before` is the JSON value at offset `at`, and `after` is the value that it should become. Each call adds,
+    removes or replaces a single value.
     """
     if not isinstance(before, dict | list) or type(before) is not type(after):
         return text[:at] + json.dumps(after, ensure_ascii=False) + text[_decode(text, at)[1] :]

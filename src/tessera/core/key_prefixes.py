@@ -12,8 +12,8 @@ def page(prefix: str, after: str | None) -> dict[str, str]:
 
     Use them as `key >= :first and key < :beyond and key != :after`.
 
-    `first` is the greater of `prefix` and `after`. If the query compared the key with each separately, the
-    database would use only one for its index lookup. Each page could then scan all earlier pages again.
+    `first` is the greater of `prefix` and `after`. A single lower bound lets the database jump straight to
+    the page in its index, without rescanning earlier pages.
     """
     return {"first": max(prefix, after or ""), "after": after or "", "beyond": beyond(prefix)}
 

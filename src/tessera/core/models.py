@@ -71,8 +71,9 @@ def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = 
     """Decode a JSON request into `model`.
 
     Raises `InvalidRequest` if a field is invalid. The message gives the field's path, but never its value.
-    Some messages list the valid fields. They leave out the fields in `elsewhere`, which belong in the URL
-    path or a header.
+
+    `elsewhere` names the fields that belong in the URL path or a header. Error messages omit those fields
+    when listing what the body accepts.
     """
     try:
         try:
@@ -123,7 +124,8 @@ def raw(text: str | None) -> Raw:
 def _sanitize(value: Any) -> Any:
     """Remove U+0000 and U+FDD0 from a request's strings, so that every database engine stores the same text.
 
-    The characters are removed rather than rejected, because a failure report can quote program output that
+    PostgreSQL cannot store U+0000, and Tessera reserves U+FDD0 to mark migrated text that contained it. The
+    characters are removed rather than rejected, because a failure report can quote program output that
     contains U+0000. Embedded JSON documents are left unchanged, since they hold U+0000 as an escape sequence.
     """
     if isinstance(value, str):

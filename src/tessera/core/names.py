@@ -1,7 +1,7 @@
-"""Identifier patterns and the names of effect classes, scopes and event types.
+"""Regular expressions for identifiers, and the fixed names of permissions and event types.
 
-The database stores an effect class or an event type as its index in `EFFECT_CLASSES` or `EVENT_TYPES`. Add
-new entries at the end, and never reorder them.
+The database stores each entry of `EFFECT_CLASSES` and `EVENT_TYPES` as its index. Add new entries at the end,
+and never reorder them.
 """
 
 from typing import Final

@@ -1,6 +1,6 @@
 """Cursor pagination. Queries fetch one extra row to find out whether another page follows.
 
-Counts and health are not paginated, because they are snapshots of one instant.
+The `counts` and `health` operations are not paginated, because they must show all queues at one instant.
 """
 
 from __future__ import annotations

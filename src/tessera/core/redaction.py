@@ -108,7 +108,7 @@ def _formats() -> list[re.Pattern[str]]:
 def _occurrences(text: str, secret: str) -> Iterator[Span]:
     """Yield the start and end offsets of each occurrence of `secret` in `text`.
 
-    A long token is also found if `text` has only its beginning or only its end.
+    A long secret is also found when it has been truncated, so that only its first or last characters appear.
     """
     size = FRAGMENT_CHARS_MIN
     if len(secret) < 2 * size or "://" in secret or " " in secret:

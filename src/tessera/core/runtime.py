@@ -27,7 +27,8 @@ class Runtime:
 def real_runtime() -> Runtime:
     """Return the runtime that uses the real clock and real randomness.
 
-    To test recovery, set TESSERA_CRASH_AT to the name of a crash point. The process exits when it gets there.
+    To simulate a crash, set the environment variable TESSERA_CRASH_AT to a name that the code passes to
+    `runtime.reach()`, such as `alerts.written`. The process then exits at that call.
     """
     at = os.environ.get("TESSERA_CRASH_AT")
     return Runtime(

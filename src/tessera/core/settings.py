@@ -77,10 +77,10 @@ class LogSettings(Struct, frozen=True):
         hedera_network: `testnet`, `mainnet`, `previewnet`, or a list of nodes: `account=host:port, …`.
         hedera_account: The account that pays the fees.
         hedera_key_file: The file with the account's private key.
-        hedera_submit_key_file: The file with the topics' submit key. Default: the account's key.
+        hedera_submit_key_file: The file with the key that may write to the log. Default: the account's key.
         hedera_fee_hbar_max: The maximum fee per message, in HBAR.
         lite_mirror: A mirror node's URL. Default: the network's public mirror.
-        lite_contests: The most tasks that one call of claim-next competes for.
+        lite_contests: How many tasks `tessera lite claim-next` tries to claim before it gives up.
     """
 
     lite_log: Literal["local", "hedera"] = "local"

@@ -6,8 +6,9 @@ the tables.
 
 Two transitions are easy to overlook:
 
-- Ready to dead. A claim finds that the task's stored input (its brief) no longer matches its hash.
-- Waiting to waiting. A task is parked for human input, and meanwhile one of its children or dependencies is
+- `ready` -> `dead`: A claim finds that the task's stored input (its brief) no longer matches its hash.
+- `waiting` -> `waiting`: A task is parked for human input, and meanwhile one of its children or dependencies
+  is
   requeued. When the input arrives, the task must still wait for the requeued task.
 """
 

@@ -40,11 +40,11 @@ def resolve_store_url(given: Where | None) -> str:
 
 
 def default_store_path(path: str) -> str:
-    """Find the default store file, given its relative path.
+    """Locate the default store file, whose relative path is `path`.
 
-    Look in the current directory first. Otherwise use the root of the enclosing git repository, if that root
-    has a `swarm.toml`. The store there is usually a symbolic link to a file in `.git/tessera`. If `git clean`
-    has deleted the link, return the file in `.git/tessera` directly.
+    Try these in order: the current directory, the root of an enclosing git repository that has a
+    `swarm.toml`, and that repository's `.git/tessera` directory. The last one matters after `git clean`,
+    which deletes the root's symbolic link to the store.
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
@@ -103,7 +103,7 @@ def _file_path(url: str) -> str:
             )
         return url
     if scheme == "sqlite" and rest == "/":
-        raise InvalidRequest("sqlite:/// has no file path: use sqlite:///path")
+        raise InvalidRequest("the store URL has no file path. Write it as in `sqlite:///tessera.db`")
     if scheme == "sqlite" and rest.startswith("/"):
         return rest[1:]
     raise InvalidRequest(

@@ -20,7 +20,7 @@ _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY
 
 @contextmanager
 def parent_of(root: Path, relative: str | PurePath, *, create: bool = False) -> Iterator[tuple[int, str]]:
-    """Yield a descriptor of the directory that holds `root/relative`, and the file's name in it.
+    """Open the parent directory of `root/relative`, and yield `(directory descriptor, file name)`.
 
     With `create`, missing directories are created. Raise `OSError` if the path leaves `root`.
     """

@@ -54,8 +54,8 @@ class Retention(Answer, frozen=True):
     `terms` lists the retention periods. Those for transcripts are listed separately in `transcript_terms`,
     for compatibility with older clients.
 
-    `receipts` is the number of leaves in the tree. `public_key` verifies `signed_root`. Both are null until a
-    task has been removed.
+    `receipts` is the number of leaves in the tree. `signed_root` is the tree's signed root hash, and
+    `public_key` verifies the signature. These last two fields are null while the tree is empty.
     """
 
     terms: list[Term]
@@ -87,17 +87,18 @@ class Removed(Answer, frozen=True):
 
 
 class RemovedRef(Model, frozen=True):
-    """A request for a removed task's receipts, with proofs that a signed Merkle tree includes them."""
+    """A request for the receipts of a task that retention has removed, and for their Merkle proofs."""
 
     task_id: KnownId
     size: Leaves | None = None  # leaf count of an earlier root (its second line); default: the current root
 
 
 class KeptReceipt(Answer, frozen=True):
-    """The receipt of one result of a removed task, with proof that the signed Merkle tree includes it.
+    """A receipt that was kept after its task was removed, with its Merkle proof.
 
-    `sha256` is null if the task ended without a result. `leaf` is the receipt's index in the tree, and
-    `proof` lists the hashes on the path from there to the root.
+    `sha256` is the hash of the submitted result. It is null if the entry only records how the task ended, for
+    example by cancellation. `leaf` is the entry's index in the signed Merkle tree, and `proof` lists the
+    hashes on the path from there to the root.
     """
 
     fencing_token: int

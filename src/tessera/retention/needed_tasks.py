@@ -74,7 +74,10 @@ class NeededTasks:
         )
 
     def _may_run(self, waiter: WaiterRow) -> bool:
-        """Return True if a parent or dependent task is unfinished or may still be requeued."""
+        """Return True if the tasks that `waiter` describes are unfinished or may still be requeued.
+
+        Such tasks may still need the output of the child or dependency that they waited for.
+        """
         if waiter.state not in ENDED or waiter.updated_at > self._sweep.cutoff(self._tx.now):
             return True
         is_unresolved = waiter.state == DEAD and not waiter.is_dismissed

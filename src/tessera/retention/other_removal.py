@@ -42,7 +42,10 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Find the next feed with expired items and remove them. A feed's latest item is always kept."""
+    """Remove a batch of expired items from one feed, and return how many were removed.
+
+    Successive calls work through all feeds. A feed's latest item is always kept.
+    """
     periods = sweeps.periods(tx)
     place = int(sweep.place or 0)
     page: list[OldFeed] = tx.all("feeds_by_age", after=place, limit=REMOVED_ROWS_PAGE)
@@ -92,8 +95,8 @@ def remove_records(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     """Scan one page of a bucket, and remove old object versions that have expired.
 
-    Each version's content (its blob) is removed too. The blob stays if another version uses it, or if it was
-    also uploaded directly as a blob.
+    Each version's content is removed too, unless another version has the same content or a user also stored
+    that content with `put_blob`.
     """
     page: list[VersionRange] = tx.all(
         "replaced_objects",
@@ -137,10 +140,11 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
 def _save_progress(
     tx: Transaction, sweep: Sweep, page: list[VersionRange], selected: list[VersionRange]
 ) -> int:
-    """Save the position of the retention scan, and return the number of versions removed.
+    """Record the progress after the caller has removed old versions, and return their number.
 
-    The scan resumes at the last record or object in `selected`, because that one may have more expired
-    versions. If `selected` is empty, the scan resumes after the page.
+    `page` holds the records or objects that were scanned, and `selected` those whose old versions were
+    removed. The next scan starts at the last entry of `selected`, which may have more to remove. If
+    `selected` is empty, it starts after `page`.
     """
     number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
     if selected:

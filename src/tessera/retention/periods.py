@@ -131,7 +131,10 @@ def _count(tx: Transaction, sweep: Sweep) -> ExpiredCount:
 
 
 def _removed_by_period(rows: list[SweepRow], periods: RetentionPeriods) -> dict[tuple[str, str], int]:
-    """Return the number of items removed so far under each retention period, keyed by (data type, name)."""
+    """Return the number of items removed so far under each retention period.
+
+    A key is a data type and the name of a queue, feed, record store or bucket, as in `("tasks", "builds")`.
+    """
     totals: dict[tuple[str, str], int] = {}
     for row in rows:
         term = row.what, row.name if periods.has(row.what, row.name) else ALL
@@ -150,13 +153,15 @@ def _check_target(tx: Transaction, caller: Caller, what: str, name: str) -> None
         queue: QueueRow = get_queue(tx, caller, name)
         if queue.workspace_id is not None and what == "tasks":
             raise InvalidState(
-                "this queue belongs to a workspace (a tenant), so its tasks cannot be removed: auditors "
-                "need them to verify which agent won each task"
+                "this queue belongs to a workspace (a tenant), so its tasks cannot be removed: "
+                "`tessera lite verify` needs them to audit which agent got each task"
             )
     elif what == "objects":
         require_bucket(tx, name)
     elif what == "items" and tx.one("feed_named", name=name) is None:
-        raise NotFound(f"feed {name} does not exist: publish to it first")
+        raise NotFound(
+            f"feed {name} does not exist: check the name, or create the feed by publishing an item"
+        )
     elif what == "records" and not tx.all(
         "records_page_sizes", store=name, first="", beyond="\U0010ffff", after="", limit=1
     ):

@@ -19,9 +19,10 @@ from tessera.storage.port import Transaction
 
 
 def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: RemovedRef) -> RemovedTaskView:
-    """Return a removed task's receipts, each with a proof that the store's signed Merkle tree includes it.
+    """Return the receipts of a task that retention has removed.
 
-    Anyone can check the proofs offline with the script that `tessera retention verifier` prints.
+    Each receipt comes with a Merkle proof that it has not changed. Anyone can check the proofs offline with
+    the script that `tessera retention verifier` prints.
     """
     rows = removed_tasks.visible(tx, caller, request.task_id)
     if not rows:
@@ -32,13 +33,14 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     if request.size is not None:
         if request.size > log.size:
             raise NotFound(
-                f"size: the tree has only {log.size} leaves (receipts of removed tasks), so a signed root "
-                "of this size is newer than this store's data, or is from another store"
+                f"size: too large, because the tree has only {log.size} leaves (one per receipt of a removed "
+                "task). Check that your saved root is from this store, and that the store is not an old copy"
             )
         rows = [row for row in rows if row.leaf < request.size]
         if not rows:
             raise NotFound(
-                "size: the signed root of this size was created before the task was removed: use a later root"
+                "size: too small to include this task's receipts. Your saved Merkle root dates from "
+                "before the task was removed: use a later root, or omit `size`"
             )
         peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
         log = replace(log, size=request.size, peaks=peaks)

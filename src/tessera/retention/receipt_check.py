@@ -1,4 +1,7 @@
-"""Recompute the Merkle tree of removed tasks' receipts, and compare it with saved signed roots."""
+"""Check that the receipts of removed tasks have not been altered.
+
+The check recomputes their Merkle tree, and compares it with root hashes that the user saved earlier.
+"""
 
 from __future__ import annotations
 

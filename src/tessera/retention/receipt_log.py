@@ -40,7 +40,7 @@ class KeptTask(Struct, frozen=True):
 
 
 class KeptKey(Struct, frozen=True):
-    """The hash of an idempotency key that is kept when a task is removed, as a `removed_keys` row."""
+    """A row of the `removed_keys` table: the hash of a removed task's idempotency key."""
 
     key: str
     leaf: int
@@ -89,9 +89,10 @@ class ReceiptWriter:
         key_hash: str | None,
         removed_on: int,
     ) -> None:
-        """Append a receipt to the Merkle tree, given only the hash of its idempotency key.
+        """Append a receipt to the Merkle tree, with its fields already in their stored form.
 
-        `removed_on` is the day on which the task was removed, in days since 1970.
+        Use this for a task that was removed earlier, as in an import. `key_hash` is the hash of the result's
+        idempotency key. `removed_on` is the day on which the task was removed, in days since 1970.
         """
         leaf = self._tree.size
         if key_hash is not None:
@@ -105,7 +106,7 @@ class ReceiptWriter:
 
     @property
     def event_data(self) -> dict[str, object]:
-        """The tree's size and root, for the `removed` event."""
+        """The size and root hash of the Merkle tree of receipts, to record in the `removed` event."""
         return {"receipts": self._tree.size, "root": self._tree.root().hex()}
 
     def write(self, tx: Transaction) -> None:
@@ -131,10 +132,10 @@ class ReceiptWriter:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Avoid storing an idempotency key hash that is already stored for another removed task.
+        """Drop any pending idempotency key hashes that the store already has.
 
-        Such a duplicate arises when an import brings in a removed task whose result was submitted with the
-        same key as a result in this store. The new receipt is then stored without its key.
+        An import can cause such duplicates, because two stores may have used the same key. The affected
+        receipts are still stored, but without their keys.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}
@@ -143,15 +144,15 @@ class ReceiptWriter:
 
 
 def entry(task_id: str, fencing_token: int, state: int, at: int, sha256: str | None) -> bytes:
-    """Return the bytes that are hashed to form a leaf.
+    """Encode a receipt as the bytes that are hashed into the Merkle tree.
 
-    They are the task id, fencing token, state, time and receipt, separated by spaces.
+    The bytes are the task id, fencing token, state, time and result hash, separated by spaces.
     """
     return f"{task_id} {fencing_token} {STATES[state]} {rfc3339(at)} {sha256 or _NO_RECEIPT}".encode()
 
 
 def entry_of(row: LeafRow) -> bytes:
-    """Return the bytes that are hashed to form the leaf stored in `row`."""
+    """Encode the stored receipt in `row` as the bytes that are hashed into the Merkle tree."""
     sha256 = None if row.sha256 is None else row.sha256.hex()
     return entry(removed_tasks.unpacked(row.task), row.fencing_token, row.state, row.at, sha256)
 
@@ -159,8 +160,8 @@ def entry_of(row: LeafRow) -> bytes:
 def origin_of(tx: Transaction) -> str:
     """Return the name of this store's Merkle tree. The name appears in every signed root.
 
-    A restored store gets a new name. The original store may have signed more leaves after the backup, so the
-    two trees can differ.
+    A store that is restored from a backup gets a new name. The original store's tree may have grown since the
+    backup, and two different trees must not be signed under one name.
     """
     store_id: Text = tx.one("own_id")
     epoch: int = tx.one("epoch").value
@@ -168,7 +169,7 @@ def origin_of(tx: Transaction) -> str:
 
 
 def root_of(tx: Transaction, log: ReceiptLog) -> tuple[str, str]:
-    """Return the signed root and the public key that verifies it."""
+    """Sign the root hash of the Merkle tree of receipts, and return `(signed text, public key)`."""
     origin = origin_of(tx)
     root = Root(origin, log.size, Tree(log.size, log.peaks).root())
     return signed_roots.signed(root, log.secret), signed_roots.public_key(log.secret, origin)
@@ -183,7 +184,7 @@ class NodeReader:
         self._cache: dict[tuple[int, int], bytes] = {}
 
     def node(self, height: int, place: int) -> bytes:
-        """Return the hash of a complete subtree."""
+        """Return the hash of the Merkle tree node at `height` above the leaves and at index `place`."""
         level, above = divmod(height, LEVEL_BITS)
         if above:
             left = self.node(height - 1, 2 * place)

@@ -43,7 +43,8 @@ def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 def remove_next(tx: Transaction, runtime: Runtime) -> int:
     """Remove one page of expired data. The background expiry job (the reaper) calls this function.
 
-    The reaper adds up return values to count the tasks that it has changed, so this always returns 0.
+    Always returns 0. The reaper expects the number of tasks that changed state, and removing data does not
+    count as that.
     """
     _remove_page(tx, runtime)
     return 0
@@ -57,8 +58,8 @@ def is_due(tx: Transaction) -> bool:
 def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
     """Restart every scan for expired data, beginning at the oldest data.
 
-    Always returns 1. This makes `tx.overdue_processed` nonzero when the engine reruns `remove_expired`, so
-    that the scans are restarted only once per call.
+    This is the first step of `remove_expired`. It always returns 1, which is added to `tx.overdue_processed`.
+    `remove_expired` runs again after each step, and takes a nonzero count to mean that the restart is done.
     """
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")

@@ -15,10 +15,10 @@ class TermRow(Row, frozen=True):
 
 
 class SweepRow(Row, frozen=True):
-    """The progress of one scan for expired data.
+    """The progress of a recurring scan for expired data, which reads one page at a time.
 
-    `place` is the scan's cursor, `look_at` is the time of its next run, and `begun_at` is when it started.
-    `removed` counts the items removed so far.
+    `place` is the scan's cursor, and `look_at` is when its next page is due. `begun_at` is when the scan last
+    started from the oldest data. `removed` counts the items removed so far.
     """
 
     what: str
@@ -52,10 +52,10 @@ class EndedTask(Row, frozen=True):
 
 
 class WaiterRow(Row, frozen=True):
-    """A summary of the parents and dependents of one task, grouped by queue, state and dismissal.
+    """A group of tasks that depend on the task `serial`, as its parent or as dependents.
 
-    `serial` is the row number of the task that they wait for. `updated_at` is the last time that any task in
-    the group changed.
+    The tasks in a group have the same `queue`, `state` and `is_dismissed`. A dead task is dismissed when a
+    user marks it as needing no retry. `updated_at` is the last time that any task in the group changed.
     """
 
     serial: int
@@ -109,7 +109,7 @@ class StepCount(Row, frozen=True):
 
 
 class Neighbour(Row, frozen=True):
-    """A task that stays in the store while tasks linked to it are removed.
+    """A task that is being kept, but has links to tasks that are being removed.
 
     `children`, `dependencies` and `dependents` count the linked tasks that are being removed. `is_orphaned`
     is 1 if this task was created by a requeue, and the original task is being removed.
@@ -172,8 +172,8 @@ class OldFeed(Row, frozen=True):
 class VersionRange(Row, frozen=True):
     """The old versions of one record or object that retention can remove.
 
-    They are `range(oldest, latest)`. Version `latest` is kept, because it was still current at the retention
-    cutoff.
+    They are `range(oldest, latest)`. `latest` is the version that was current at the retention cutoff. That
+    version and all newer ones are kept.
     """
 
     key: str

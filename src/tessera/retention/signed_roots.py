@@ -44,7 +44,7 @@ def public_key(secret: bytes, origin: str) -> str:
 
 
 def signed(root: Root, secret: bytes) -> str:
-    """Sign a root with the private key `secret`, and return the text in the C2SP signed-note format."""
+    """Sign a Merkle tree's root with the private key `secret`, and return it as a C2SP signed note."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     body = f"{root.origin}\n{root.size}\n{b64encode(root.hash).decode()}\n"
@@ -76,7 +76,7 @@ def verified_root(note: str, secret: bytes) -> Root:
     except (ValueError, InvalidSignature):
         pass
     raise InvalidRequest(
-        "the root was not signed by this store: expected the output of `tessera retention root`"
+        "the Merkle root was not signed by this store: expected the output of `tessera retention root`"
     )
 
 

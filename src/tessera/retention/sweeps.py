@@ -38,8 +38,8 @@ _TRANSCRIPTS_DEFAULT: Final = TermRow("transcripts", ALL, TRANSCRIPT_RETENTION_D
 class Sweep(Struct, frozen=True):
     """A scan that removes one type of expired data from one queue, record store or bucket.
 
-    `number` identifies the queue or bucket. Events that belong to no queue have their own scan, whose `name`
-    is empty and whose `number` is 0.
+    `name` is the name of the queue, record store or bucket. `number` is the row id of a queue or bucket, and
+    0 otherwise. Events that belong to no queue have their own scan, whose `name` is empty.
     """
 
     what: str
@@ -71,7 +71,11 @@ class RetentionPeriods:
 
 
 def periods(tx: Transaction) -> RetentionPeriods:
-    """Load all retention periods. If any transcripts are stored, include their default period."""
+    """Load all retention periods.
+
+    Transcripts are kept for 30 days by default. That default is included only if the store has transcripts,
+    which avoids needless scans.
+    """
     defaults = [_TRANSCRIPTS_DEFAULT] if tx.one("last_task_with_transcript").value else []
     return RetentionPeriods([*defaults, *tx.all("retention_terms")])
 

@@ -146,9 +146,10 @@ def expired_page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, b
 
 
 def _within_family(root: EndedTask) -> str:
-    """Return the scan cursor that resumes at `root`, after some of its descendants were removed.
+    """Return the cursor at which `remove_tasks` continues to remove the descendants of `root`.
 
-    A leading `+` marks this case, so that the descendants are not all checked again.
+    A task with many descendants takes several transactions to remove. The cursor starts with `+`, which tells
+    the next transaction that the descendants were already found to be removable.
     """
     return f"+{root.serial - 1}"
 
@@ -156,9 +157,10 @@ def _within_family(root: EndedTask) -> str:
 def _family(tx: Transaction, needs: NeededTasks, root: EndedTask, is_begun: bool) -> list[EndedTask]:
     """Return the tasks to remove with `root`: its descendants, deepest first, then `root` itself.
 
-    Return an empty list if any descendant must be kept. A large tree is removed in several transactions, so
-    the list may hold only some descendants, without `root`. `is_begun` is True after the first of those
-    transactions, and skips the expensive check of the whole tree.
+    Return an empty list if any descendant must be kept.
+
+    A large tree is removed in several transactions, so the list may hold only some descendants, without
+    `root`. Pass `is_begun=True` in every transaction but the first, to avoid checking the whole tree again.
     """
     cutoffs = json_text(sorted(needs.cutoffs.items()))
     if not is_begun and tx.one("family_to_keep", serial=root.serial, cutoffs=cutoffs).value:
@@ -194,10 +196,12 @@ def _save_receipts(
 ) -> list[str]:
     """Add the receipts of the tasks in `to_remove` to the Merkle tree.
 
-    If a task's last result does not record its final state, add another leaf for that state.
+    Each result gets one leaf. A task that did not end with a result, such as a cancelled task, gets an extra
+    leaf for its final state.
 
-    Some receipts were added earlier, when retention removed only the task's output, and are skipped. Return
-    the ids of those tasks, so that the caller can update their removal date.
+    A result whose output was removed earlier already has a leaf, and is skipped. Return the ids of the tasks
+    with such results. The caller must update the date stored with those leaves to the day when the task
+    itself is removed.
     """
     by_task: dict[int, list[KeptResult]] = {}
     for result in results:

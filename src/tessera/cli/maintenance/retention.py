@@ -185,7 +185,8 @@ def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -
     proved = store.removed_task(task_id, leaves)
     if proved.signed_root.splitlines()[2] != digest:
         raise click.ClickException(
-            "the receipts do not match that root: it belongs to another store, or the receipts have changed"
+            "--root: the receipts do not match that root. Either the file is from another store, "
+            "or the receipts have changed"
         )
     emit(proved)
 

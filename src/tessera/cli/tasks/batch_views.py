@@ -31,7 +31,7 @@ class ExtendedBatch(Struct, frozen=True):
 
 @view
 def enqueued(answer: models.EnqueuedBatch) -> Renderable:
-    """Render one id per line, for use in shell loops."""
+    """Render the ids of newly enqueued tasks, one per line for use in shell loops."""
     return Text("\n".join(answer.task_ids))
 
 
@@ -65,7 +65,7 @@ def submitted(answer: SubmittedBatch) -> Renderable:
 
 @view
 def extended(answer: ExtendedBatch) -> Renderable:
-    """Render a row for each heartbeat."""
+    """Render the result of `tessera heartbeat-batch`: each lease's new expiry time, or an error."""
     rows = (
         (task_id, REFUSED, None, f"{result.code}: {result.detail}")
         if isinstance(result, TesseraError)

@@ -91,9 +91,11 @@ def enqueue_batch(
     also be CSV with one task per row.
 
     Each task needs queue, kind and brief (its input). Optional fields are effect_class, priority, task_id,
-    depends_on, delay_seconds and traceparent. In CSV, all other columns become the brief. A JSON object with
-    a brief may also have title, unique_key, uses, alone and cancel_after_seconds. To depend on an earlier
-    task in the file, put its task_id in depends_on.
+    depends_on, delay_seconds and traceparent. To depend on an earlier task in the file, put its task_id in
+    depends_on. In CSV, all other columns become the brief.
+
+    A JSON object with a brief may also have title, unique_key, uses (resources), alone (locks) and
+    cancel_after_seconds. See `tessera enqueue --help` for their meaning.
 
     --queue, --kind and --effect set defaults for tasks that omit those fields. If you pass any of these
     options, a JSON object may also omit its brief. Its other keys then become the brief, as in CSV.
@@ -205,7 +207,8 @@ def submit_batch(
     Each result is accepted or rejected independently and gets one line of output, in order. Exits 1 if any
     was rejected.
 
-    With --claim, the same request also leases the next tasks. If it leases none, run `tessera claim`.
+    With --claim, the same request also leases the next tasks. It does not wait for tasks; for that, use
+    `tessera claim --wait`.
 
     \b
     Example:

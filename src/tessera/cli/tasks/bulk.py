@@ -228,8 +228,8 @@ def _change(
 def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], result: Any = None) -> Any:
     """Apply an action to tasks in batches, and return the combined result.
 
-    All batches share one change id, so that they can be undone together. To add more tasks to an earlier
-    change, pass that change's `result`.
+    All batches share one `change_id`, so that `tessera tasks undo` reverts them together. To include the
+    tasks of an earlier call in the same undo, pass that call's return value as `result`.
     """
     size = max(len(task_ids), 1) if action == "requeue" else PAGE_MAX  # a requeue orders its own batches
     for start in range(0, len(task_ids), size):
@@ -253,11 +253,10 @@ def _merged(first: Any, second: Any) -> Any:
 
 
 def _take_prefixes(store: Tessera, skipped: dict[str, str]) -> list[str]:
-    """Find the skipped task ids that are abbreviations, and return their full ids.
+    """Resolve abbreviated task ids that a bulk operation did not recognize, and return the full ids.
 
-    `skipped` maps each id that the user typed to the reason why it was skipped. This function changes it in
-    place. An abbreviation that matches one task is removed. An ambiguous one stays, with a new reason that
-    lists the matching tasks.
+    `skipped` maps each id that the operation skipped to the reason, and is updated in place. Resolved ids are
+    removed from `skipped`. For an ambiguous id, the reason is replaced with a list of the matching tasks.
     """
     task_ids = []
     for prefix in list(skipped):

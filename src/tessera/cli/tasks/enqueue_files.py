@@ -130,9 +130,9 @@ def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) 
 
 
 def _with_ids(tasks: Iterable[FileTask], run: str, skipped: int) -> Iterator[EncodedTask]:
-    """Encode the tasks, and give an id to each task that lacks one.
+    """Encode the tasks as JSON, generating an id for each task that lacks one.
 
-    `skipped` is the number of tasks to leave out at the start.
+    Generated ids start with `run`. The first `skipped` tasks are left out, because they are already stored.
     """
     from tessera.core.canonical_json import strict_json
 

@@ -69,8 +69,8 @@ class HistoryReader:
     def read(self, related: Sequence[models.TaskView]) -> tuple[TaskHistory, list[Entry]]:
         """Read the history entries that earlier calls have not returned.
 
-        Return `(history, others)`. `history` covers this task and its requeues. `others` holds the entries
-        for the tasks in `related`, such as this task's merge tasks.
+        Return `(history, others)`. `history` covers the task that this reader was created for, including its
+        retries with `tessera retry`. `others` holds the entries of the tasks in `related`.
         """
         own = self._lineage()
         latest, own_ids = own[-1], {task.task_id for task in own}

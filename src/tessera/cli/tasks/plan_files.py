@@ -77,7 +77,7 @@ def enqueue(
     from tessera.plans import preview, storing, tasks
 
     if "queue" not in defaults:
-        raise click.UsageError(f"{name} is a plan ({plan.format}), which names no queue: pass --queue")
+        raise click.UsageError(f"{name} is a plan ({plan.format}): pass --queue to choose its queue")
     for item in plan.items:
         item.effect_class = item.effect_class or defaults.get("effect_class")
     planned = tasks.of(plan, defaults["queue"], defaults.get("kind", "task"))

@@ -15,7 +15,7 @@ from tessera.triage.causes import error_summary
 
 @view
 def found(answer: models.FoundTasks) -> Renderable:
-    """Render a row for each task."""
+    """Render search results as a table with one row per task."""
     rows = (
         (
             task.task_id,
@@ -41,7 +41,7 @@ def _latest(task: models.FoundTask) -> str:
 
 @view
 def count(answer: models.TaskCount) -> Renderable:
-    """Render only the number, for use in scripts."""
+    """Render only the number of matching tasks, for use in scripts."""
     return Text(str(answer.count))
 
 

@@ -77,6 +77,9 @@ def _duration(seconds: float | None) -> str | None:
 
 
 def _error(step: Step) -> str:
-    """Return the first line of a step's error, or the last line of a traceback, which is its message."""
+    """Summarize a step's error in one line.
+
+    Use the last line of a Python traceback, and the first line of any other error.
+    """
     lines = (step.error or "").strip().split("\n")
     return shortened(lines[-1 if lines[0].startswith("Traceback") else 0], text_layout.LONG_TEXT)

@@ -97,7 +97,8 @@ class TaskFile:
     def _examine(self, document: Any, *, is_first: bool) -> None:
         """Check one JSON document for likely mistakes, and record them for the `warnings` property.
 
-        The mistakes are a closed GitHub issue, and a file whose only object wraps an array of tasks.
+        Two cases are detected: a closed GitHub issue would become a task, or an object that wraps an array
+        would become a single task instead of many.
         """
         is_brief = bool(self._defaults) and isinstance(document, dict) and "brief" not in document
         if is_brief and github.matches(document):
@@ -108,10 +109,10 @@ class TaskFile:
             self._array = None
 
     def _completed(self, document: Any) -> Any:
-        """Return the task with the default fields filled in.
+        """Complete a task from the file with the values of `--queue`, `--kind` and `--effect`.
 
-        If the task has no `brief` (its input), build the brief from all keys that are not task fields. If
-        there are no defaults, the task is returned unchanged.
+        If none of these options was given, return the task unchanged. Otherwise, a task without a `brief`
+        (its input) also gets one, made of all the keys that are not task fields.
         """
         if not self._defaults or not isinstance(document, dict):
             return document
@@ -137,10 +138,10 @@ def _with_integer_priority(task: Any) -> Any:
 
 
 def _is_json(beginning: str) -> bool:
-    """Return True if the start of a file looks like JSON.
+    """Return True if a file that starts with `beginning` should be read as JSON instead of CSV.
 
-    A first line such as `2024` is valid JSON, but it could also be a table's title. If a CSV header follows,
-    the file counts as CSV. Otherwise it counts as JSON, and the store later rejects that line.
+    A first line such as `2024` is valid JSON, but may be a title above a table. The file counts as CSV if a
+    header row follows that line.
     """
     text = beginning.lstrip()
     if not text or text[0] in "{[":

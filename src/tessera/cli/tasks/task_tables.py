@@ -59,10 +59,12 @@ class Table:
     """The tasks of a CSV file. An invalid or ambiguous cell raises `ValueError` with its row and column."""
 
     def __init__(self, lines: Iterator[str], defaults: Mapping[str, str] = {}, *, raw: bool = False) -> None:
-        """Read the header.
+        """Start reading the CSV text in `lines`, and find its header row.
 
-        `defaults` supplies values for empty cells and missing columns. `tessera results` puts an apostrophe
-        before cells that look like formulas. This class removes that apostrophe, unless `raw` is set.
+        `defaults` supplies values for empty cells and missing columns.
+
+        A file written by `tessera results` escapes formula-like cells with a leading apostrophe. That
+        escaping is undone unless `raw` is set.
         """
         self._defaults = defaults
         self.warnings: list[str] = []
@@ -95,8 +97,8 @@ class Table:
         for index, cell in enumerate(cells):
             if cell and index not in known:
                 raise ValueError(
-                    f"row {number}, column {_letters(index)}: the column has no name in row {self._header}: "
-                    "add a name to the header, or put quotes around any cell that contains the separator"
+                    f"row {number}, column {_letters(index)}: the column has no name in row {self._header}"
+                    " (the header). Name the column, or quote any cell that contains the separator"
                 )
         for column in self.columns:
             cell = cells[column.index] if column.index < len(cells) else ""
@@ -127,7 +129,7 @@ class Table:
         given = task.get("brief", {})
         if duplicates := given.keys() & brief.keys():
             raise ValueError(
-                f"row {number}: {min(duplicates)!r} is both a column and a key in the `brief`: remove one"
+                f"row {number}: {min(duplicates)!r} is both a column and a key in the `brief` cell: drop one"
             )
         return {**task, "brief": {**given, **brief}}
 
@@ -141,9 +143,9 @@ def has_header(beginning: str) -> bool:
 def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
     """Find the header row, and return the separator, the row's number and the column names.
 
-    The header is normally the first row with both a `queue` and a `kind` column. Either column may be missing
-    if its name is in `given`, the set of fields that have a default. If both are missing, the header is the
-    first non-empty row.
+    The header is the first row that names both a `queue` and a `kind` column. If no row does, the fields in
+    `given` are no longer required, because they have defaults. If that leaves no required field, the header
+    is guessed from the file's layout.
     """
     required = REQUIRED - given
     found = _row_naming(REQUIRED, beginning) or (
@@ -212,7 +214,7 @@ def _brief(cell: str) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         raise ValueError(f"invalid JSON: {error}") from error
     if not isinstance(brief, dict):
-        raise ValueError("the brief must be a JSON object")
+        raise ValueError("the brief must be a JSON object, because it is the task's input")
     return brief
 
 

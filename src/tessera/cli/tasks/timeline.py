@@ -64,14 +64,14 @@ class Timeline(TaskHistory, frozen=True):
 
 
 class TimelineReader:
-    """Reads a task's timeline incrementally, with only the new entries on each call.
+    """A reader for the entries that `tessera logs` prints. Each `read` returns only new entries.
 
-    The timeline covers the task, its requeues and its follow-up tasks, such as merge tasks. With `is_alone`,
-    follow-up tasks, steps and transcripts are left out.
+    The entries cover the task, its retries, and follow-up tasks such as merging its branch. Pass
+    `is_alone=True` to leave out follow-up tasks, steps and transcripts.
 
     Attributes:
-        running: The id of a covered task that was unfinished at the last `read`, or None.
-        dead: The id of a covered task that failed permanently and was not requeued, or None.
+        running: The id of one of these tasks that was unfinished at the last `read`, or None.
+        dead: The id of one of these tasks that failed permanently and was not requeued, or None.
     """
 
     def __init__(self, store: Tessera, task_id: str, *, with_transcript: bool, is_alone: bool) -> None:
@@ -168,10 +168,10 @@ class Printer:
         self._released: set[str] = set()  # landings whose next lease only continues the previous one
 
     def texts(self, entries: Iterable[Entry | Recorded], *, is_live: bool = False) -> Iterator[Renderable]:
-        """Yield the formatted text of each entry.
+        """Format entries of a task's history and transcript for the terminal.
 
-        With `is_live`, progress entries are skipped once a transcript is being shown, because they would
-        repeat its content.
+        `is_live` is for `tessera logs --follow`. It hides progress updates once the agent's transcript has
+        appeared, because they would repeat the transcript.
         """
         for entry in entries:
             if isinstance(entry, Recorded):

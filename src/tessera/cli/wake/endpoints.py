@@ -80,10 +80,10 @@ def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def _warn_of_unknown(repos: list[str]) -> None:
-    """Warn about each repository that is not registered with gita.
+    """Warn about each repository in `repos` that is unknown to gita, a git repository manager.
 
-    The wake service takes repository names from gita, a tool for managing git repositories. It refuses to
-    register a session for an unknown repository, and `wake run` would then keep retrying.
+    The wake service only accepts repositories that gita knows. Without this warning, `tessera wake run` would
+    keep trying to register and the user would not know why no prompts arrive.
     """
     from tessera.wake.gita_registry import user_registry
 
@@ -192,8 +192,8 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
 def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> None:
     """Stop sending wake-up prompts to a registered session.
 
-    ENDPOINT is the session's id from `tessera wake endpoints`. Its undelivered prompts are kept. To move a
-    prompt to another session, send it again with the same --key, or use `tessera wake retry`.
+    ENDPOINT is the session's id, as listed by `tessera wake endpoints`. Prompts that were still waiting for
+    the session are kept. To deliver one to another session, use `tessera wake retry`.
 
     \b
     Example:

@@ -101,9 +101,10 @@ def history(client: Client, emit: Any, states: tuple[str, ...], oldest_first: bo
 
 
 def _legend(messages: list[dict[str, Any]]) -> str:
-    """Return a legend that explains why the wake-up prompts in `messages` have not been delivered.
+    """Return the legend that `tessera wake history` prints below its table.
 
-    The legend has one line for each distinct reason code.
+    The table's `reason` column says in a word why a prompt is undelivered. The legend explains each such word
+    in a sentence.
     """
     from tessera.wake.delay_reasons import SENTENCES, why, word
 

@@ -100,9 +100,10 @@ def send(
 
 
 def _advice_for_agent(name: str) -> str | None:
-    """Explain how to reach the agent `name`, for a user who passed that name instead of a repository.
+    """Return advice for a user who gave `tessera wake send` an agent's name by mistake.
 
-    Return None if `name` is a repository, or is not one of the current repository's coding agents.
+    That command expects a repository's name. Return None if `name` is a repository, or is not one of the
+    current repository's coding agents.
     """
     from tessera.swarm.agent_names import how_to_reach
     from tessera.wake.gita_registry import user_registry

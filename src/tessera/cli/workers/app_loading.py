@@ -29,7 +29,7 @@ def load_app(address: str) -> App:
         )
         raise click.UsageError(f"{problem}. {advice}")
     if not app.tasks:
-        raise click.UsageError(f"{address} has no task. Name a module that imports all of the app's tasks.")
+        raise click.UsageError(f"{address} has no task functions. Name a module that imports all of them.")
     return app
 
 
@@ -46,7 +46,7 @@ def _import_file(path: Path) -> ModuleType:
         root, parts = root.parent, [root.name, *parts]
     module = _import(".".join(parts), str(root))
     if not file.samefile(found := getattr(module, "__file__", None) or root):
-        raise click.UsageError(f"{path} has the same name as the module in {found}. Rename the file.")
+        raise click.UsageError(f"{path} has the same name as the module in {found}. Rename {path}.")
     return module
 
 

@@ -91,7 +91,7 @@ def init(
     path = checkout.root / config.FILE
     if path.exists() and not print_only:
         raise InvalidRequest(
-            f"{path} already exists: edit or remove it. `tessera init --print` shows what a new one would be"
+            f"{path} already exists: edit or remove it. To preview a new file, run `tessera init --print`"
         )
     if push is not None:
         is_configured(checkout, push)  # raises InvalidRequest for an unknown remote
@@ -196,8 +196,8 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan) -> Iterator[st
 def _sandbox_note(plan: SandboxPlan) -> str | None:
     """Return a note about the sandbox for `tessera init` to print, or None if there is nothing to say.
 
-    If the sandbox is unavailable, the note says why. Otherwise it names the user's package registry settings
-    files, which sandboxed agents cannot read.
+    If the sandbox is unavailable, the note says why. Otherwise it warns that sandboxed agents cannot read the
+    files that configure the user's package registries.
     """
     if plan.problems:
         return "\n".join(

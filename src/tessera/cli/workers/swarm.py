@@ -133,10 +133,9 @@ def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
 
 
 def _service_key(url: str, key_file: str | None) -> str | None:
-    """Return the API key in `key_file` if `url` is a service, and None otherwise.
+    """Return the API key that `tessera up` or `tessera down` needs to open the store at `url`.
 
-    The command opens a file or database directly, with full access. In that case only the workers use the
-    key.
+    Only a service needs a key. Return None for a file or database, or if `key_file` is None.
     """
     from tessera.core.store_urls import is_service
 
@@ -216,8 +215,8 @@ def open(store: Tessera, name: str) -> None:
     Press F12 to detach and leave the agent running.
 
     For an agent without such a session, the command opens a copy of the conversation in the agent program
-    (such as Claude Code). Messages that you type there do not reach the task. Files that you change in the
-    worktree of an unfinished task do affect it.
+    (such as Claude Code). Messages that you type there do not reach the task. But while the task is
+    unfinished, any files that you edit in its worktree become part of the agent's work.
 
     \b
     Example:

@@ -49,7 +49,8 @@ def _or_app(body: options.Body) -> options.Body:
             work_on_app(params["queue"], app_queues)
         elif app_queues:
             raise click.UsageError(
-                "--queue applies only to MODULE:APP; to claim from several queues, use --also"
+                "--queue applies only to MODULE:APP (a Python app). Otherwise, pass the queue as the "
+                "first argument, and further queues with --also"
             )
         else:
             body(**params)
@@ -222,7 +223,7 @@ def work(
     --store.
 
     A command reads the task's brief (its input) as JSON on stdin and prints its output as JSON. A non-zero
-    exit code fails the attempt, with the end of stderr as the error. Heartbeats are automatic. Its
+    exit code fails the attempt, with the end of stderr as the error. Heartbeats are automatic. The command's
     environment has TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND,
     TESSERA_WORKER, TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
 
@@ -243,7 +244,7 @@ def work(
     from tessera.worker.command_handler import GRACE_SECONDS, CommandHandler, run_worker, store_environment
 
     if agents["live"] and (agents["agent"] is None or parallel > 1):
-        raise click.UsageError("--live needs --agent and runs one session; start one worker per session")
+        raise click.UsageError("--live needs --agent, and does not allow --parallel above 1")
     params = click.get_current_context().params
     reporter, queues = TerminalReporter(quiet), (queue, *also)
     env = store_environment(str(params["url"]), params["key_file"])

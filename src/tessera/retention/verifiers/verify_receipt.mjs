@@ -113,14 +113,14 @@ function* main(path, options) {
   const [size, root] = verifiedRoot(options.root === undefined ? proof.signed_root : readText(options.root), key);
   if (size !== proof.size) {
     throw new Failed(
-      `the root has ${size} leaves, but the proof has ${proof.size}: ` +
+      `the root is for a tree of ${size} leaves, but the proof is for ${proof.size}: ` +
         "create a new proof with `tessera retention proof TASK --json --root ROOT`",
     );
   }
   for (const receipt of proof.receipts) {
     const entry = `${proof.task_id} ${receipt.fencing_token} ${receipt.state} ${receipt.at} ${receipt.sha256 ?? "-"}`;
     if (!rootFromProof(entry, receipt.leaf, size, receipt.proof)?.equals(root)) {
-      throw new Failed(`leaf ${receipt.leaf}: its proof does not lead to the root`);
+      throw new Failed(`leaf ${receipt.leaf}: the receipt or its proof does not match the signed root`);
     }
     yield `leaf ${receipt.leaf} of ${size}: ${entry}`;
   }

@@ -168,7 +168,7 @@ def main(args: argparse.Namespace) -> Iterator[str]:
     size, root = verified_root(note, key)
     if size != proof["size"]:
         raise Failed(
-            f"the root has {size} leaves, but the proof has {proof['size']}: "
+            f"the root is for a tree of {size} leaves, but the proof is for {proof['size']}: "
             "create a new proof with `tessera retention proof TASK --json --root ROOT`"
         )
     for entry, receipt in entries:
@@ -177,7 +177,7 @@ def main(args: argparse.Namespace) -> Iterator[str]:
         except (ValueError, TypeError):
             computed = None
         if computed != root:
-            raise Failed(f"leaf {receipt['leaf']}: its proof does not lead to the root")
+            raise Failed(f"leaf {receipt['leaf']}: the receipt or its proof does not match the signed root")
         yield f"leaf {receipt['leaf']} of {size}: {entry}"
     if args.result is not None:
         yield check_results(read_json(args.result), task, {receipt["sha256"] for receipt in receipts})
@@ -185,9 +185,9 @@ def main(args: argparse.Namespace) -> Iterator[str]:
 
 
 def check_results(result: Any, task: str, receipts: set[str | None]) -> str:
-    """Recompute the receipt of each saved result, and check that the proof contains that receipt.
+    """Check that each result in the `--result` file hashes to one of `receipts`.
 
-    Returns a summary line.
+    `result` is the file's parsed content. Return a summary line, or raise `Failed`.
     """
     result = result.get("results", result) if isinstance(result, dict) else result
     results = result if isinstance(result, list) else [result]
