@@ -137,7 +137,7 @@ def test_a_proof_is_checked_without_tessera(proved: Path, language: str) -> None
     changed = proved / f"changed-{language}"
     for path, old, new, code, expected in (
         (proof, '"state":"done"', '"state":"dead"', 1, "FAILED leaf 300"),
-        (proof, '"size":', '"size":1', 1, "FAILED the root has"),
+        (proof, '"size":', '"size":1', 1, "FAILED the root is for"),
         (proof, '"receipts":', '"others":', 2, "error:"),
     ):
         changed.write_text(path.read_text().replace(old, new, 1))

@@ -8,8 +8,7 @@ Two transitions are easy to overlook:
 
 - `ready` -> `dead`: A claim finds that the task's stored input (its brief) no longer matches its hash.
 - `waiting` -> `waiting`: A task is parked for human input, and meanwhile one of its children or dependencies
-  is
-  requeued. When the input arrives, the task must still wait for the requeued task.
+  is requeued. When the input arrives, the task must still wait for the requeued task.
 """
 
 from typing import Final
