@@ -17,7 +17,7 @@ from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX
 from tests.service.running import RunningService
 from tests.service.tools import ACCEPT
 
-TOO_MANY = "the body contains more than 200,000 lists and objects; split the request"
+TOO_MANY = "the body contains more than 200,000 lists and objects in total; split the request"
 TEXT = st.text() | st.text('"\\[{]},:/u', max_size=20)
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers() | TEXT,

@@ -1,5 +1,5 @@
 """Authorization: API keys and their permissions (grants).
 
-A key for tasks with public side effects (the `public` effect class) can be issued only with an approval from
-the store's owner.
+Some tasks act on the outside world (the `public` effect class). A key that can run such tasks is issued only
+with the approval of the store's owner.
 """

@@ -1,10 +1,10 @@
-"""The caller of an operation, and its permission checks. No check reads the database.
+"""The caller of an operation, and the checks of its permissions. No check reads the database.
 
-An API key's permissions are called its grant. A grant lists queues, task kinds, scopes and effect classes
-(allowed side effects, such as `write-repo`). The checks raise:
+An API key's permissions are called its grant. A grant lists the queues and task kinds that the key may use,
+the side effects that its tasks may have (effect classes, such as `write-repo`), and extra rights (scopes,
+such as `admin`). The checks raise:
 
-- `Forbidden` if the grant lacks a queue or task kind, or if the key that parked a task (made it wait for
-  input) tries to resume that task.
+- `Forbidden` if the grant lacks a queue or task kind, or if a key tries to answer its own question.
 - `ScopeDenied` if the key lacks an effect class or the admin scope, or uses another key's lease.
 
 The admin scope alone gives no access to any effect class or queue.
@@ -32,8 +32,9 @@ if TYPE_CHECKING:
 class Caller(Struct, frozen=True):
     """The identity and permissions behind a request.
 
-    If `queues`, `kinds` or `effects` is None, all values are allowed. A caller without a `key_id` is the
-    store's owner.
+    `queues`, `kinds` and `effects` limit the tasks that the caller may handle, by queue, task kind and level
+    of side effects. None means no restriction. A caller without a `key_id` is the store's owner, who opened
+    the database directly.
     """
 
     key_id: str | None = None
@@ -51,7 +52,7 @@ class Caller(Struct, frozen=True):
         return "admin" in self.scopes
 
     def record(self, tx: Transaction, event: str, queue: int | None = None, /, **data: object) -> None:
-        """Log an event that records the caller's API key. The event does not belong to any task."""
+        """Log an event, attributed to the id of the caller's API key and not tied to any task."""
         tx.event(event, queue, key_id=self.key_id, data=json_text(data) if data else None)
 
 
@@ -80,10 +81,10 @@ def sees_workspace(caller: Caller, workspace_id: str | None) -> bool:
 
 
 def workspace_filter(caller: Caller) -> str | None:
-    """Return the SQL parameter that limits a query to the caller's workspace.
+    """Return the workspace (tenant) id by which SQL queries filter this caller's results.
 
-    For a workspace's key, the value is the workspace id. For an admin, it is None, which means no limit. For
-    other callers it is an empty string, which selects items outside any workspace.
+    Return None for an admin, who sees all workspaces. Return "" for a caller without a workspace, who sees
+    only items outside any workspace.
     """
     return None if caller.admin else caller.workspace_id or ""
 
@@ -109,20 +110,20 @@ def require_task_access(caller: Caller, queue: str, kind: str) -> None:
 def require_effect_class(caller: Caller, effect: int) -> None:
     """Raise `ScopeDenied` unless the caller may handle tasks with the given level of side effects.
 
-    `effect` is an index into `EFFECT_CLASSES`, which runs from `read` to `public`.
+    `effect` is an index into `EFFECT_CLASSES`. For example, 0 means a read-only task.
     """
     if caller.effects is not None and effect not in caller.effects:
         raise ScopeDenied(
             f"the API key lacks effect class {EFFECT_CLASSES[effect]}, "
-            "so it cannot handle tasks with those side effects"
+            "so it cannot handle tasks with those side effects: use a key whose `effect_classes` include it"
         )
 
 
 def may_start(caller: Caller, effect: int) -> None:
-    """Raise `ScopeDenied` unless the caller may enqueue or resume a task with these side effects.
+    """Raise `ScopeDenied` unless the caller may start a task whose side-effect level is `effect`.
 
-    `effect` is an index into `EFFECT_CLASSES`. The classes `write-repo` and `public` also require the admin
-    scope.
+    Starting means enqueuing or resuming. `effect` is an index into `EFFECT_CLASSES`, and the caller's API key
+    must allow that class. Only an admin can start `write-repo` and `public` tasks.
     """
     require_effect_class(caller, effect)
     if effect in ADMIN_EFFECTS and not caller.admin:
@@ -142,10 +143,10 @@ def require_store_scope(caller: Caller) -> None:
 
 
 def reject_workspace_queue(workspace_id: str | None) -> None:
-    """Raise `Forbidden` if `workspace_id` is set, which means that the queue belongs to a tenant.
+    """Raise `Forbidden` if a plain `claim` is made on a queue that a workspace (tenant) owns.
 
-    Workers must take tasks from a workspace's queue with `claim-next`, not `claim`. `claim-next` uses a
-    public, ordered log to decide who gets each task.
+    `workspace_id` is the queue's workspace, or None. Workers take tasks from a workspace's queues with
+    `claim-next` instead.
     """
     if workspace_id is not None:
         raise Forbidden(
@@ -154,9 +155,11 @@ def reject_workspace_queue(workspace_id: str | None) -> None:
 
 
 def require_owner(caller: Caller) -> None:
-    """Raise `ScopeDenied` unless the caller is the store's owner, who opens the store without an API key."""
+    """Raise `ScopeDenied` unless the caller is the store's owner, who opened the database directly."""
     if caller.key_id is not None:
-        raise ScopeDenied("this needs direct access: open the store's file or database without an API key")
+        raise ScopeDenied(
+            "this operation needs direct access: open the store's file or database without an API key"
+        )
 
 
 def require_unexpired(expires_at: int, revoked_at: int | None, now: int) -> None:
@@ -166,7 +169,7 @@ def require_unexpired(expires_at: int, revoked_at: int | None, now: int) -> None
 
 
 def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Sequence[int] | None]:
-    """Return the task kinds and effect classes (allowed side effects) that a claim may match.
+    """Return the task kinds and effect classes (allowed side effects) that a claim may pick from.
 
     None means any. Raises `Forbidden` or `ScopeDenied` if `request` asks for more than the caller's API key
     allows.
@@ -185,12 +188,14 @@ def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Seq
 
 
 def may_resume(caller: Caller, parked_by: str | None) -> None:
-    """Raise `Forbidden` if a non-admin key tries to resume a task that the same key parked.
+    """Raise `Forbidden` if the caller tries to supply the input that it asked for itself.
 
-    A parked task is waiting for input, which must come from another caller.
+    `parked_by` is the API key that paused the task to wait for input. Admins are exempt.
     """
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
-        raise Forbidden("the key that parked a task may not resume it; use another key")
+        raise Forbidden(
+            "this API key asked for the task's input, so it may not resume the task: use another key"
+        )
 
 
 def may_answer(caller: Caller, asked_by: str | None) -> None:
@@ -200,6 +205,10 @@ def may_answer(caller: Caller, asked_by: str | None) -> None:
 
 
 def owns_lease(caller: Caller, key_id: str | None) -> None:
-    """Raise `ScopeDenied` unless the caller's key claimed the lease. The store's owner is exempt."""
+    """Raise `ScopeDenied` if a lease belongs to an API key other than the caller's.
+
+    `key_id` is the key with which the task was claimed. A caller with direct database access may use any
+    lease.
+    """
     if caller.key_id is not None and caller.key_id != key_id:
         raise ScopeDenied("another API key claimed this lease: use the key that made the claim")

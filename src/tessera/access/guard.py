@@ -20,8 +20,8 @@ class Guarded:
 
     Attributes:
         verb: The wrapped operation.
-        provisional: True if the engine may return before the writes reach the disk. Use this only if
-            nothing depends on those writes until a later operation has committed.
+        provisional: True if the operation may return before its writes reach the disk. A crash can
+            lose those writes until a later operation has committed.
         low_priority: True if other queued operations should run first.
         urgent: True if the operation is time-critical and should run before others.
     """
@@ -48,10 +48,10 @@ class Guarded:
 
     @property
     def for_many(self) -> Verb | None:
-        """The batched form of the operation, or None if there is none.
+        """A function that runs many calls of the wrapped operation as one batch, or None if unsupported.
 
-        The batched form takes a list of (caller, request) pairs and returns a result or an error object for
-        each pair.
+        The function takes a list of (caller, request) pairs and returns a result or an error object for each
+        pair.
         """
         return None if self._many is None else self._run_many
 

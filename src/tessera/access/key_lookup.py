@@ -31,7 +31,7 @@ def require_valid_key(tx: Transaction, caller: Caller) -> None:
 
 
 def grant_of(key: KeyRow) -> ApprovalBody:
-    """Decode the permissions stored with an API key. Keys and approvals share the same struct."""
+    """Decode the permissions stored with an API key."""
     return msgspec.json.decode(key.grant_json, type=ApprovalBody)
 
 

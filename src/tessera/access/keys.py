@@ -21,8 +21,8 @@ from tessera.storage.port import Transaction
 def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueKeyBody) -> IssuedKey:
     """Create an API key and return its secret. Only a hash is stored, so the secret is shown only once.
 
-    A key for tasks with public side effects (the `public` effect class) needs an approval from the store's
-    owner for exactly the requested permissions. Issuing the key uses up the approval.
+    A key for tasks that act on the outside world (the `public` effect class) needs an approval token from
+    `issue_approval`, for exactly the requested permissions. Issuing the key uses up the token.
     """
     grants.require_admin(caller)
     grant = _normalize(request)
@@ -56,10 +56,10 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
 
 
 def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: ApprovalBody) -> Approval:
-    """Create a single-use approval to issue an API key with exactly the given permissions.
+    """Create a single-use token with which an admin can issue a key for `public` tasks.
 
-    The approval is valid for one hour. Only the store's owner can create one, and only on the store's
-    machine.
+    Such tasks act on the outside world. The token is valid for one hour, and only for exactly the given
+    permissions. Creating a token requires direct access to the store, without an API key.
     """
     grants.require_owner(caller)
     token = f"approval_{runtime.token()}"
@@ -148,13 +148,13 @@ def _normalize(request: ApprovalBody) -> ApprovalBody:
 
 
 def _check_workspace(tx: Transaction, grant: ApprovalBody) -> None:
-    """Validate the workspace in an API key's permissions.
+    """Check that a new API key's scopes are consistent with its workspace (tenant).
 
     A key with the `agent:runtime` scope must name an existing workspace and have no other scope. A key
     without that scope must not name a workspace.
     """
     if (RUNTIME in grant.scopes) != (grant.workspace_id is not None):
-        raise InvalidRequest(f"workspace_id: required with the {RUNTIME} scope, and not allowed without it")
+        raise InvalidRequest(f"workspace_id: give both a workspace and the {RUNTIME} scope, or neither")
     if grant.workspace_id is None:
         return
     if grant.scopes != [RUNTIME]:

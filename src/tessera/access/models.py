@@ -14,7 +14,11 @@ Effects = Annotated[list[EffectClass], Meta(min_length=1, max_length=len(names.E
 
 
 class ApprovalBody(Model, frozen=True):
-    """The API key permissions to approve. The later `issue_key` request must specify the same permissions."""
+    """The permissions of an API key.
+
+    The store's owner sends them to approve a key in advance. The approval is valid only for a key with
+    exactly these permissions.
+    """
 
     queues: Covered = field(default_factory=lambda: [names.ALL])
     kinds: Covered = field(default_factory=lambda: [names.ALL])
@@ -27,7 +31,7 @@ class ApprovalBody(Model, frozen=True):
 class IssueKeyBody(ApprovalBody, frozen=True):
     """A request to create an API key.
 
-    A key for tasks with public side effects (the `public` effect class) requires an `approval` token.
+    A key for tasks that act on the outside world (the `public` effect class) requires an `approval` token.
     """
 
     name: Annotated[str, Meta(max_length=limits.LABEL_CHARS_MAX)] | None = None
@@ -63,7 +67,7 @@ class IssuedKey(Answer, frozen=True):
 
 
 class Approval(Answer, frozen=True):
-    """A single-use token that permits issuing one API key for tasks with public side effects.
+    """A single-use token that permits issuing one API key for tasks that act on the outside world.
 
     The token is shown only once.
     """

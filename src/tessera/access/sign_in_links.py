@@ -1,8 +1,8 @@
 """Single-use links with which the store's owner signs in to the web UI.
 
-Only the hash of a link's token is stored, in the table that also holds API key approvals. Each operating
-system user who signs in gets an API key without a secret. That user's browser sessions act as this key, so
-their actions are attributed and their access can be revoked.
+A link contains a random token, of which only the hash is stored. On a user's first sign-in, an API key is
+registered to represent that user, so that their actions are attributed and their access can be revoked. That
+key works only through browser sessions, never as a bearer token.
 
 Why: docs/decisions/web-ui.md#sign-in-links
 """
@@ -44,7 +44,10 @@ class Recipient(Struct, frozen=True):
 
 
 class Redemption(Struct, frozen=True):
-    """An attempt to use a sign-in link. `uids` are the local users who may have sent the request."""
+    """An attempt to use a sign-in link.
+
+    `uids` holds the ids of the local users who own the client's socket, as far as the service can tell.
+    """
 
     token: str
     uids: frozenset[int]
@@ -56,7 +59,10 @@ class _Cutoff(Struct, frozen=True):
 
 
 def current_user(url: str, *, any_user: bool = False) -> Recipient:
-    """Return this process's user as the recipient of a link to the service at `url`."""
+    """Return the current operating system user, as the recipient of a web UI sign-in link.
+
+    If the service at `url` is local, only that user can use the link, unless `any_user` is set.
+    """
     uid = os.getuid()
     try:
         user = pwd.getpwuid(uid).pw_name

@@ -53,7 +53,7 @@ class AsyncTessera(AsyncVerbs):
 
     @property
     def door(self) -> AsyncTransport:
-        """The transport that runs this store's operations. `door` is another name for a transport."""
+        """The transport that runs this store's operations."""
         return self._transport
 
     def as_key(self, secret: str) -> AsyncTessera:
@@ -225,7 +225,10 @@ def async_transport(wire: Wire, retry_policy: RetryPolicy, runtime: Runtime) -> 
 
 
 def _http_for(wire: Wire, runtime: Runtime) -> Callable[[], AsyncHttp]:
-    """Return a function that creates a connection pool. Only proxies and unusual URLs need httpx."""
+    """Return a function that creates a pool of connections to the service.
+
+    The pool uses plain sockets, or httpx if there is a proxy or the URL needs encoding.
+    """
     proxy = proxy_for(wire.url)
     if proxy is None and supports(wire.url):
         return lambda: AsyncDirectHttp(wire.url, runtime)

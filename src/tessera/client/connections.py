@@ -30,7 +30,7 @@ Connection = TypeVar("Connection")
 
 
 class Connections(Generic[AnyPool]):
-    """A connection pool that is recreated in a forked child process.
+    """Holds a connection pool, and replaces the pool in a forked child process.
 
     If parent and child shared a connection, they would receive each other's responses.
     """

@@ -145,8 +145,8 @@ class Reply:
     def feed(self, chunk: bytes) -> None:
         """Parse the next bytes received from the server. Raise `Unavailable` if they are not valid HTTP.
 
-        An empty `chunk` means that the server closed the connection. That is the normal end only of a
-        response that has no `Content-Length` or `Transfer-Encoding` header.
+        An empty `chunk` means that the server closed the connection. This completes a response whose headers
+        give no length. Any other unfinished response was cut off, which is an error.
         """
         if chunk:
             try:

@@ -267,8 +267,7 @@ def _seconds(value: Raw) -> float:
 def _in_header(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for an HTTP header.
 
-    If the value is not a string of visible ASCII characters, the whole request (`document`) is validated
-    first. An invalid request then raises `InvalidRequest` instead of producing a malformed header.
+    Raise `InvalidRequest` if the value is unsafe in a header and the request (`document`) fails validation.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
@@ -279,8 +278,8 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for a segment of the URL path.
 
-    If the value has a character such as `/`, which could alter the path, the whole request (`document`) is
-    validated first. An invalid request then raises `InvalidRequest` before it is sent.
+    Raise `InvalidRequest` if the value could alter the path, as `/` would, and the request (`document`) fails
+    validation.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
@@ -381,7 +380,7 @@ def _read_submitted_and_claimed(content: bytes, _model: type[Model]) -> Model:
 
 
 def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
-    """Note in an enqueue response that a task already existed with a different input (`brief`).
+    """Mark an enqueue response if a task already existed with a different input (`brief`).
 
     The service lists such tasks in the `OTHER_BRIEFS` header. Without that header, the response is returned
     unchanged.

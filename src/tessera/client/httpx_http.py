@@ -1,8 +1,8 @@
 """HTTP through httpx, which is used for proxies and for URLs that need encoding.
 
-On every request, httpx's pool does work that is quadratic in its number of connections, and it assigns the
-same idle connection to all waiting requests. Each request in progress therefore gets a separate transport,
-which holds one connection.
+httpx's own connection pool is slow under load: its work per request is quadratic in the number of
+connections, and waiting requests all compete for the same idle connection. This module therefore keeps its
+own pool of httpx transports, with one connection each.
 
 Why: docs/decisions/clients-and-workers.md#http-without-a-library
 """

@@ -40,9 +40,8 @@ class RetryPolicy(Struct, frozen=True):
     ) -> float | None:
         """Return the seconds to wait before retrying a failed request, or None to give up.
 
-        Give up if no retries are left, if the error is permanent, or if the service asks for too long a wait.
-        If the request may already have taken effect, retry only if `repeatable` says that it is safe to send
-        twice.
+        Only temporary errors are retried, and only if the request certainly had no effect or is `repeatable`
+        (safe to send twice). A `Retry-After` of more than 30 seconds also ends the retries.
         """
         is_temporary = isinstance(error, Unavailable | RateLimited)
         if tried > self.retries or not is_temporary or not (error.definite or repeatable):

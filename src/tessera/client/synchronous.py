@@ -116,7 +116,10 @@ class Client(Tessera):
 
 
 def _http_for(wire: Wire, runtime: Runtime) -> Callable[[], Http]:
-    """Return a function that creates a connection pool. Only proxies and unusual URLs need httpx."""
+    """Return a function that creates a pool of connections to the service.
+
+    The pool uses plain sockets, or httpx if there is a proxy or the URL needs encoding.
+    """
     proxy = proxy_for(wire.url)
     if proxy is None and supports(wire.url):
         return lambda: DirectHttp(wire.url, runtime)

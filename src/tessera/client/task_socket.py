@@ -1,6 +1,7 @@
-"""The `task://SOCKET` transport, with which a sandboxed command runs operations on its own task.
+"""The `task://SOCKET` transport, through which a sandboxed command calls Tessera.
 
-The worker that holds the task's lease serves the Unix socket, and decides which operations are allowed.
+A worker runs the command for a task and serves this Unix socket. The worker decides which calls the command
+may make about that task.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class TaskTransport:
     def as_key(self, secret: str) -> TaskTransport:
         """Return this same transport, ignoring `secret`.
 
-        The task socket does not use API keys: the worker that serves it decides which operations are allowed.
+        API keys do not apply here, because the worker at the other end of the socket decides what is allowed.
         """
         return self
 

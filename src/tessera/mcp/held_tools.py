@@ -19,13 +19,15 @@ _QUESTION_FIELDS: Final = {"ask": ("question", "answer_schema"), "park": ("reaso
 
 
 def check(operation: str, fields: Mapping[str, Any]) -> None:
-    """Raise `Forbidden` if an agent tries to write a checkpoint or imitate an approval request.
+    """Raise `Forbidden` if an agent's tool call does something reserved for its worker process.
 
-    Only the worker process that runs the agent may write checkpoints and request approvals.
+    Only the process that runs the agent may save the task's checkpoint (its resume state), or ask for
+    approval with a question that starts with "May the agent" or has `$comment` in its schema.
     """
     if operation == "heartbeat" and fields.get("checkpoint") is not None:
         raise Forbidden(
-            "you cannot save a checkpoint: the task's checkpoint belongs to its worker process",
+            "you cannot save a checkpoint: the task's checkpoint belongs to its worker process, "
+            "which started you",
             next="Save your state in a note.",
         )
     text, schema = question_in(operation, fields)
@@ -36,13 +38,13 @@ def check(operation: str, fields: Mapping[str, Any]) -> None:
         )
     if isinstance(schema, dict) and "$comment" in schema:
         raise Forbidden(
-            "the question's schema must not have `$comment`, which is reserved for the worker",
+            "the question's schema must not have `$comment`, which is reserved for Tessera's own use",
             next="Remove it from the schema.",
         )
 
 
 def question_in(operation: str, fields: Mapping[str, Any]) -> tuple[str, Any]:
-    """Return the question text and answer schema of an `ask` or `park` request.
+    """Return the question text and answer schema from an `ask` or `park` tool call.
 
     The text is empty for other operations.
     """
@@ -51,7 +53,10 @@ def question_in(operation: str, fields: Mapping[str, Any]) -> tuple[str, Any]:
 
 
 def offered(tools: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return `tools` without the `checkpoint` argument and without `HIDDEN_TOOLS`, such as `claim`."""
+    """Return the MCP tools to offer an agent whose task a worker process has claimed for it.
+
+    Tools such as `claim` and `submit` are left out, and the `checkpoint` argument is removed from the others.
+    """
     for tool in tools:
         tool["inputSchema"].get("properties", {}).pop("checkpoint", None)
     return [tool for tool in tools if tool["name"] not in HIDDEN_TOOLS]

@@ -43,7 +43,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 class Fault(Exception):
-    """A JSON-RPC error response. Its message never repeats a value from the request."""
+    """An error to send as a JSON-RPC response. Its message never echoes the request's values."""
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
         super().__init__(message)
@@ -144,7 +144,10 @@ def unsupported(version: str) -> Fault:
 
 
 def check_stateless(meta: Meta) -> None:
-    """Raise `Fault` if a stateless request's `_meta` lacks a required field."""
+    """Raise `Fault` unless `_meta` gives the protocol version and the client's capabilities.
+
+    Both are required in MCP revisions that have no `initialize` handshake.
+    """
     missing = [
         name
         for name, value in ((_VERSION, meta.version), (_CAPABILITIES, meta.capabilities))

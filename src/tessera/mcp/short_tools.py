@@ -1,4 +1,6 @@
-"""The compact tool set that `tessera mcp install` configures. To add a tool, add a row to `_ROWS`.
+"""Token-saving ("short") versions of the MCP tools, which `tessera mcp install` configures.
+
+To add a tool, add a row to `_ROWS`.
 
 Descriptions and schemas are minimal to save tokens, and results are not duplicated as text.
 
@@ -48,7 +50,7 @@ class CompactQuestion(Struct, frozen=True, omit_defaults=True):
 
 
 class CompactLease(Struct, frozen=True, omit_defaults=True):
-    """A lease as the compact `claim` tool returns it.
+    """A lease as the `claim` MCP tool returns it, shortened to save tokens.
 
     Fields that are too large, such as a long `brief` (the task's input), are omitted. `to_read` maps the name
     of each omitted field to its size in bytes.
@@ -72,7 +74,7 @@ class CompactLease(Struct, frozen=True, omit_defaults=True):
 
 
 class Claimed(Struct, frozen=True, omit_defaults=True):
-    """The result of the compact `claim` tool.
+    """The result of the `claim` MCP tool.
 
     If no task was claimed, `lease` is null. The other fields then say how long to wait before retrying, and
     how many tasks are still leased, waiting or parked (waiting for input).
@@ -86,10 +88,10 @@ class Claimed(Struct, frozen=True, omit_defaults=True):
 
 
 class HeartbeatResult(Struct, frozen=True, omit_defaults=True):
-    """The result of the compact `heartbeat` tool.
+    """The result of the `heartbeat` MCP tool.
 
     It has the lease's new expiry time, and the notes and answers added since the task was claimed.
-    `fencing_token` is set only if the lease was renewed.
+    `fencing_token` is set only if the call passed `renew`, which issues a new token.
     """
 
     expires_at: str
@@ -105,7 +107,7 @@ class QuestionId(Struct, frozen=True):
 
 
 class Receipt(Struct, frozen=True, omit_defaults=True):
-    """The result of the compact `submit` tool.
+    """The result of the `submit` MCP tool.
 
     `replayed` is True if the call repeated an earlier submit. The earlier result was then kept, and nothing
     new was stored.
@@ -130,7 +132,7 @@ class Names(Struct, frozen=True, omit_defaults=True):
 
 
 class Row(Struct, frozen=True):
-    """The definition of one compact tool."""
+    """The definition of one token-saving MCP tool: its operation, arguments and result format."""
 
     operation: str
     description: str
@@ -145,7 +147,7 @@ class Row(Struct, frozen=True):
 
 
 class ShortTool(Tool, frozen=True):
-    """A tool in the compact set."""
+    """An MCP tool whose description, schema and result are shortened to save tokens."""
 
     short: Row
 
@@ -173,10 +175,7 @@ class ShortTool(Tool, frozen=True):
 
 
 class StructuredOnlyTool(Tool, frozen=True):
-    """A tool that has no compact version, adapted for use alongside the compact tools.
-
-    To save tokens, the tool returns only structured content, without a text copy.
-    """
+    """A regular MCP tool that saves tokens by returning structured content without a text copy."""
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Call the tool."""
@@ -195,10 +194,10 @@ def error_result(error: TesseraError) -> Result:
 
 
 def _compact_lease(lease: models.Lease) -> CompactLease:
-    """Convert a lease to the compact `claim` tool's result, leaving out fields that are too large.
+    """Convert a lease to the `claim` MCP tool's result, leaving out fields that are too large.
 
-    The variable-size fields, starting with `brief` (the task's input), are included while they fit in
-    `LEASE_BYTES_MAX`. A field that is too large or too deeply nested is only named in `to_read`.
+    Fields are included while they fit in `LEASE_BYTES_MAX`, starting with `brief` (the task's input). The
+    result lists the omitted fields, so that the agent can fetch them with the `read` tool.
     """
     parts: dict[str, Any] = {
         "brief": lease.brief,
@@ -230,8 +229,7 @@ def _compact_lease(lease: models.Lease) -> CompactLease:
 def _handover_parts(lease: models.Lease) -> dict[str, Any]:
     """Return the lease's instructions, questions, notes and checkpoint, keyed by name. Omit empty parts.
 
-    Older versions of Tessera stored a person's answer to a waiting task without storing the question. That
-    answer is returned with an empty question.
+    An answer that an older version of Tessera stored without its question appears with an empty question.
     """
     handover = lease.handover
     if not isinstance(handover, models.Handover):
@@ -343,7 +341,7 @@ def _queues(arguments: dict[str, Any]) -> list[str]:
 
 
 def _with_key(arguments: dict[str, Any]) -> dict[str, Any]:
-    """Add the idempotency key `TASK_ID:FENCING_TOKEN` to the arguments of a submit, if they have no key."""
+    """Give the `submit` tool's arguments a default idempotency key, `TASK_ID:FENCING_TOKEN`."""
     if arguments.get("idempotency_key") or not {"task_id", "fencing_token"} <= arguments.keys():
         return arguments
     return {**arguments, "idempotency_key": f"{arguments['task_id']}:{arguments['fencing_token']}"}
@@ -453,13 +451,13 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
 
 @cache
 def _backlog() -> Tool:
-    """Return an internal tool that counts a queue's unfinished tasks. Used after a claim finds no task."""
+    """Return an unlisted tool that the `claim` tool calls to count a queue's unfinished tasks."""
     return _tool(Row("backlog", "", {"name": ""}, models.Backlog, lambda response: response))
 
 
 @cache
 def _handover() -> Tool:
-    """Return an internal tool that fetches a task's notes and questions. Used after each heartbeat."""
+    """Return an unlisted tool that the `heartbeat` tool calls to fetch a task's notes and answers."""
     return _tool(Row("handover", "", {"task_id": ""}, models.Handover, lambda response: response))
 
 

@@ -1,4 +1,7 @@
-"""The full-size MCP tools, built from the table of operations. See `short_tools` for the compact versions."""
+"""The regular MCP tools, each generated from one of Tessera's API operations.
+
+`short_tools` has versions that use fewer tokens.
+"""
 
 from __future__ import annotations
 
@@ -65,11 +68,7 @@ class Tool(Struct, frozen=True):
         return decode(document, self.row.ask), document
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
-        """Call the tool.
-
-        An error is returned as text for the model to read. It cannot be structured content, which must match
-        the tool's output schema.
-        """
+        """Call the tool and return its result. If the operation fails, return the error as text."""
         try:
             return tool_results.structured_and_text(self.encode(await execute(self, arguments)))
         except TesseraError as error:
@@ -94,8 +93,8 @@ class Tool(Struct, frozen=True):
     def encode(self, response: Any) -> bytes:
         """Encode a response as the JSON that the HTTP API would return.
 
-        The response to a claim is wrapped in `Claimed`, whose `lease` is null if no task was claimed. A
-        task's `hidden` fields are omitted.
+        The response to a claim is wrapped in `Claimed`, whose `lease` is null if no task was claimed. If the
+        response is a task, the fields named in `self.hidden` are omitted.
         """
         if issubclass(self.row.ask, Claim):
             if isinstance(response, Empty):
@@ -134,8 +133,8 @@ def catalog(wide: bool) -> dict[str, Tool]:
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
     """Build the tool for an operation. The request fields in `hidden` are left out.
 
-    The output schema omits the fields that were added after the tool's release (`NEWER`). Clients validate
-    responses against their cached copy of the schema, so the schema must not change.
+    The output schema omits response fields that are newer than the tool. Clients validate responses against a
+    cached copy of the schema, so the schema must not change.
     """
     name = row.name
     response = Claimed if issubclass(row.ask, Claim) else row.answer

@@ -22,9 +22,9 @@ def structured_and_text(document: bytes) -> Result:
 
 
 def structured_only(document: bytes) -> Result:
-    """Return a document as structured content only.
+    """Return a JSON document as an MCP tool result in structured form.
 
-    If the document is nested too deeply for clients to parse, also return it as text.
+    A text copy is added only if the document is nested too deeply for clients to parse.
     """
     return structured_and_text(document) if is_deep(document) else Result(None, Raw(document))
 

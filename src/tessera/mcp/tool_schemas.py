@@ -1,8 +1,7 @@
 """Build JSON Schemas for MCP tools. The schemas are kept small to save LLM tokens.
 
 Optional arguments are not declared nullable, although null is accepted. Output fields are declared nullable
-where null can occur. Schemas forbid additional properties, except for the output schemas of the compact
-tools.
+where null can occur. Schemas forbid additional properties, except for the output schemas in `short_tools`.
 """
 
 from __future__ import annotations
@@ -121,7 +120,7 @@ class _Writer(Struct, frozen=True):
                 return {"type": name, **bounds(kind)}
             case inspect.RawType() | inspect.AnyType():
                 return {}
-        raise TypeError(f"no schema for {kind}")
+        raise TypeError(f"cannot convert the field type {kind} to a JSON Schema")
 
     def _union(self, kind: inspect.UnionType, where: str) -> Schema:
         kinds = [member for member in kind.types if not isinstance(member, inspect.NoneType)]

@@ -21,8 +21,8 @@ Form = Literal["core", "all", "short", "short-all"]
 def form(*, wide: bool, short: bool) -> Form:
     """Return the name of a tool set: `core`, `all`, `short` or `short-all`.
 
-    `wide` selects all the tools instead of only the core worker tools. `short` selects their compact
-    versions.
+    `wide` selects all the tools instead of only the core worker tools. `short` selects versions that use
+    fewer tokens.
     """
     if short:
         return "short-all" if wide else "short"
@@ -30,7 +30,7 @@ def form(*, wide: bool, short: bool) -> Form:
 
 
 def server(form: Form, *, held: bool = False) -> Server:
-    """Return the MCP server for the tool set named by `form`.
+    """Return the MCP server for a tool set: `core`, `all`, `short` or `short-all`.
 
     Set `held` if a worker has already claimed the task on the agent's behalf. The server then hides tools
     such as `claim` and `submit`.
@@ -68,7 +68,7 @@ def tool_list(form: Form) -> str:
 
 
 def list_file(form: Form) -> Path:
-    """Return the path of the generated JSON file that lists the tools in a tool set."""
+    """Return the path of the generated JSON file that lists the tool set `form`, such as `core`."""
     return Path(__file__).with_name(f"{form}.json")
 
 

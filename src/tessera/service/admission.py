@@ -30,7 +30,7 @@ QUOTA, FULL, LATE = "quota", "full", "late"  # reasons for rejecting a claim
 
 
 class Permit(Struct):
-    """Permission for one claim or batch of claims to run in the engine."""
+    """Permission for one claim request, or a batch of them, to run against the database."""
 
     claims: int
     since_us: int  # time of admission
@@ -49,7 +49,7 @@ class QueueEntry(Struct, eq=False):
 
 
 class AdmissionQueue:
-    """A fair queue in which claims wait for their turn to run.
+    """A waiting line for workers' claim requests, which serves API keys in turn.
 
     It limits how many claims run at a time and how many requests may wait.
     """
@@ -104,9 +104,10 @@ class AdmissionQueue:
             )
 
     def try_acquire(self, key_id: str | None, claims: int) -> Permit | None:
-        """Return a permit if the claims can run now and the key's rate limit allows it, otherwise None.
+        """Return a permit if `claims` claim requests can run without waiting, otherwise None.
 
-        Only a request that gets a permit counts against the rate limit.
+        The API key must also be within its rate limit. Only a request that gets a permit counts against that
+        limit.
         """
         now_us = self._now_us()
         if self._stopping or self.queued or self.running >= self._limit.limit(now_us):
@@ -116,9 +117,10 @@ class AdmissionQueue:
         return self._begin(claims, now_us)
 
     async def acquire(self, key_id: str | None, claims: int, *, parked: bool = False) -> Permit:
-        """Wait until the claims may run, and return a permit to pass to `release` afterwards.
+        """Wait until the concurrency limit lets a batch of `claims` claim requests run.
 
-        This is the awaitable form of `request_permit`.
+        Return a permit, which must be passed to `release` afterwards. Raise `RateLimited` if the wait times
+        out or too many requests are waiting, and `Unavailable` if the service is stopping.
         """
         future: asyncio.Future[Permit] = asyncio.get_running_loop().create_future()
         entry = self.request_permit(partial(self._resolve, future), key_id, claims, parked=parked)
@@ -145,8 +147,8 @@ class AdmissionQueue:
             key_id: The API key that makes the claims.
             claims: The size of the batch. A batch larger than the concurrency limit is admitted as soon as
                 any capacity is free.
-            parked: True for a claim that is already long polling. Such a claim already counts as waiting, so
-                a full queue does not reject it.
+            parked: True for a claim that is already long polling. It is exempt from the limit on
+                waiting requests, which already counts it.
         """
         now_us = self._now_us()
         if self._stopping:
@@ -162,8 +164,8 @@ class AdmissionQueue:
     def release(self, permit: Permit, *, leased: bool) -> int:
         """Release a permit, admit the next claims, and return how long the permit was held, in microseconds.
 
-        `leased` is True if the claim obtained a task. Only then is the duration used as a latency sample,
-        because a claim that obtained no task may not have waited for the disk.
+        Set `leased` if the claim obtained a task. Only those claims always write to the database, so only
+        their durations are used to tune the concurrency limit.
         """
         self.running -= permit.claims
         now_us = self._now_us()
@@ -217,10 +219,9 @@ class AdmissionQueue:
         self.queued -= 1
 
     def _admit_queued(self, now_us: int) -> None:
-        """Admit queued claims while there is capacity.
+        """Give permits to waiting claim requests until the concurrency limit is reached.
 
-        An admitted claim's callback may call `release`, which calls this method again. The nested call does
-        nothing.
+        A nested call, made from a request's callback, does nothing.
         """
         if self._admitting or not self.queued:
             return

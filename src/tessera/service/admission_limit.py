@@ -41,7 +41,7 @@ RESET_US: Final = SECOND_US  # the limit resets after this long without a succes
 
 
 class AdmissionLimit:
-    """The concurrency limit for claims and the latency samples that determine it."""
+    """A limit on concurrent claim requests that adapts to their measured latency."""
 
     def __init__(self) -> None:
         self._last_us = 0  # time of the latest sample
@@ -56,10 +56,10 @@ class AdmissionLimit:
         return int(self._limit)
 
     def record(self, now_us: int, took_us: int, sync_us: float, crowded: bool) -> None:
-        """Record the latency of a successful claim, and adjust the limit once there are enough samples.
+        """Record a successful claim's latency. Adjust the concurrency limit once there are enough samples.
 
         `sync_us` is the recent duration of a disk sync, or 0 if unknown. `crowded` is True if other claims
-        were waiting for admission.
+        were waiting for their turn.
         """
         self.limit(now_us)
         self._last_us, self._has_samples = now_us, True
@@ -76,7 +76,7 @@ class AdmissionLimit:
             self._begin_window(now_us)
 
     def wait_seconds(self, claims: int) -> int:
-        """Estimate the seconds until `claims` queued claims are admitted, clamped to between 1 and 30."""
+        """Estimate how long a backlog of `claims` requests takes to clear, from 1 to 30 seconds."""
         rate = self._limit / self.took_us if self.took_us else 0.0  # by Little's law
         seconds = claims / rate / SECOND_US if rate else 1.0
         return min(RETRY_AFTER_SECONDS_MAX, max(1, ceil(seconds)))

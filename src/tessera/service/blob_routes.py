@@ -96,11 +96,7 @@ class BlobRoutes:
     async def _meta(
         self, route: Route, caller: Caller, path_params: dict[str, str], fields: dict[str, str]
     ) -> Any:
-        """Fetch the metadata of a blob or object, such as its hash.
-
-        This calls the route's `?meta=true` operation if there is one, and otherwise its ordinary GET
-        operation.
-        """
+        """Fetch the metadata of a blob or object, such as its hash, as a GET with `?meta=true` would."""
         target = route.target("GET", {"meta": "true"})
         assert target is not None
         params = models.convert({**path_params, **fields}, target.row.ask)
@@ -108,7 +104,7 @@ class BlobRoutes:
 
 
 class _ContentResponse(Response):
-    """A response that streams verified content in chunks."""
+    """A response that streams the bytes of a blob or object in chunks."""
 
     def __init__(self, content: Content, caching: tuple[bytes, bytes], bodies: BodyReader) -> None:
         status = HTTPStatus.PARTIAL_CONTENT if content.partial else HTTPStatus.OK

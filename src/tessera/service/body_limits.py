@@ -25,7 +25,8 @@ def check_container_count(body: bytes) -> None:
         and _count_brackets(_without_strings(body)) > PARTS_PER_BODY_MAX
     ):
         raise InvalidRequest(
-            f"the body contains more than {PARTS_PER_BODY_MAX:,} lists and objects; split the request"
+            f"the body contains more than {PARTS_PER_BODY_MAX:,} lists and objects in total; "
+            "split the request"
         )
 
 
@@ -34,11 +35,6 @@ def _count_brackets(body: bytes) -> int:
 
 
 def _without_strings(body: bytes) -> bytes:
-    """Return the `[` and `{` characters of a JSON body that are not inside strings.
-
-    The body is reduced to its unescaped quotes and opening brackets, and then split on the quotes. Every
-    second piece is inside a string. Adjacent quotes (`""`) are removed beforehand, only to make the split
-    faster.
-    """
+    """Return the `[` and `{` characters of a JSON body that are not inside strings."""
     bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _OTHER_BYTES).replace(b'""', b"")
     return b"".join(bare.split(b'"')[::2])

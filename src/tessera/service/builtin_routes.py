@@ -1,4 +1,4 @@
-"""Routes that are neither operations nor web UI pages: the health check, documents, metrics and MCP.
+"""Descriptions of the service's auxiliary routes: health check, documentation, metrics and MCP.
 
 The OpenAPI document includes every route listed here.
 """

@@ -1,4 +1,4 @@
-"""Apply the concurrency limit on claims to `submit_and_claim` requests.
+"""Keep `submit_and_claim` requests within the service's limit on concurrent claims.
 
 Such a request submits results and then claims more tasks (a chained claim). The submits always run. The claim
 runs only if the limit has room immediately. Otherwise the claim is skipped, and the client sends an ordinary
@@ -26,7 +26,7 @@ FAST_SUBMITS_MAX: Final = 256
 class Chained(Struct, frozen=True):
     """A `submit_and_claim` request that is ready to run, with the concurrency permit for its claim.
 
-    If the claim may not run, `permit` is None and `params` has been changed so that it only submits.
+    If no permit was granted, `permit` is None and `params` only submits results, without claiming new tasks.
     """
 
     params: SubmitAndClaim
@@ -34,24 +34,28 @@ class Chained(Struct, frozen=True):
 
 
 class ChainedClaims:
-    """Decides which `submit_and_claim` requests may lease tasks."""
+    """Lets a `submit_and_claim` request claim new tasks only while the service has spare capacity."""
 
     def __init__(self, admission: AdmissionQueue, has_waiters: Callable[[str], bool]) -> None:
-        """Create the policy. `has_waiters(name)` returns True if a claim is long polling on that queue."""
+        """Set up capacity checks for `submit_and_claim` requests.
+
+        `admission` limits how many claims run concurrently. `has_waiters(name)` returns True if a worker is
+        already waiting for a task from that queue.
+        """
         self._admission = admission
         self._has_waiters = has_waiters
         self._submits = 0  # in the requests that are running
 
     @property
     def is_busy(self) -> bool:
-        """True if so many submits are running that new requests must use the slower, throttled ASGI path."""
+        """True if so many task results are being stored that new requests must be throttled."""
         return self._submits >= FAST_SUBMITS_MAX
 
     def begin(self, caller: Caller, params: SubmitAndClaim, *, disconnected: bool) -> Chained:
         """Prepare a `submit_and_claim` request to run. Pass the result to `end` afterwards.
 
-        The request's claim is dropped if the client has disconnected, or if the concurrency limit or rate
-        limit on claims has no room. The submits always run.
+        The request always submits its task results. It also claims new tasks if the client is still
+        connected, the service has capacity for another claim, and the API key is within its rate limit.
         """
         self._submits += len(params.submits)
         permit = None if disconnected else self._admission.try_acquire(caller.key_id, params.limit)
@@ -62,7 +66,7 @@ class ChainedClaims:
         return Chained(params, permit)
 
     def end(self, chained: Chained, outcome: Any) -> None:
-        """Mark a `submit_and_claim` request as finished, freeing its share of the concurrency limit.
+        """Mark a `submit_and_claim` request as finished, so that another claim can run.
 
         `outcome` is the request's result, its error, or None.
         """

@@ -156,7 +156,7 @@ class Connection(HttpToolsProtocol):
                 raise request_head.too_many()
 
     def on_headers_complete(self) -> None:
-        """Validate the request line and headers, and choose between ASGI and the fast path that skips it."""
+        """Validate the request line and headers, and decide whether the request can bypass ASGI."""
         self._in_head = False
         self._head_started_us = None
         if self._non_body_bytes > HEAD_BYTES_MAX - FEED_BYTES:  # only an upper bound, so measure exactly
@@ -170,7 +170,7 @@ class Connection(HttpToolsProtocol):
             self._dispatch_asgi()
 
     def on_body(self, body: bytes) -> None:
-        """Buffer a body chunk for the fast path, or pass it to the ASGI task."""
+        """Pass a body chunk to the ASGI task, or buffer the chunk if the request bypasses ASGI."""
         self._non_body_bytes = 0
         if self._fast_request is None:
             super().on_body(body)
@@ -178,7 +178,7 @@ class Connection(HttpToolsProtocol):
             self._body = self._body + body if self._body else body
 
     def on_message_complete(self) -> None:
-        """Dispatch a fast-path request, or tell the ASGI task that the body is complete."""
+        """Tell the ASGI task that the body is complete, or start the request if it bypasses ASGI."""
         if self._fast_request is not None and self._fast_request.accept_body(self._body):
             request, self._fast_request = self._fast_request, None
             assert self._heads is not None
@@ -198,7 +198,10 @@ class Connection(HttpToolsProtocol):
         request.start(writer)
 
     def _may_take_fast_path(self, fast_path: FastPath) -> bool:
-        """Return True if the request is eligible for the fast path and no earlier response is pending."""
+        """Return True if the request can bypass ASGI: a plain keep-alive POST to a supported path.
+
+        All earlier requests on the connection must have been answered.
+        """
         parser, previous = self.parser, self.cycle
         return (
             self.url in fast_path.paths
@@ -329,7 +332,7 @@ class Connection(HttpToolsProtocol):
             self.transport.close()
 
     def on_fast_response(self, writer: FastPathWriter) -> None:
-        """After a fast-path response, close the connection, start the next request, or go idle."""
+        """After a response that bypassed ASGI, close the connection, start the next request, or go idle."""
         if not writer.keep_alive:
             self.transport.close()
         elif self.pipeline or self._pending_error is not None or self._unparsed or self.flow.write_paused:

@@ -1,4 +1,4 @@
-"""Management of clients that follow the event log as a stream."""
+"""Stream the event log to clients as server-sent events."""
 
 from __future__ import annotations
 

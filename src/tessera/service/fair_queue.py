@@ -59,10 +59,9 @@ class FairQueue(Generic[T]):
         heappush(self._order, (self._charged[key], self._arrivals, key))
 
     def _prune(self) -> None:
-        """Free memory by forgetting how much idle keys have been served, once there are many idle keys.
+        """Free memory by dropping the usage totals of keys with nothing queued, if there are many.
 
-        A key that has been served more than its fair share (`_now`) is kept, so that its next item still has
-        to wait.
+        A key that is ahead of the others keeps its total, so that its next item still has to wait.
         """
         if len(self._charged) > 2 * len(self._queues) + 100:
             self._charged = {

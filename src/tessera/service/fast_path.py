@@ -3,8 +3,8 @@
 Most requests are claims, heartbeats and submits. For such a request, creating an asyncio task, futures and an
 ASGI scope would cost more than the operation itself.
 
-An unusual request is restarted on the regular ASGI path (`service.py`), which reports any error. Examples are
-an unknown API key, an invalid body and a long-polling claim.
+Anything unusual, such as an unknown API key, an invalid body or a long-polling claim, is handed to the
+regular ASGI code in `service.py`.
 
 Why: docs/decisions/service.md#small-requests-take-a-fast-path
 """
@@ -75,11 +75,11 @@ class FastPath:
 
     @property
     def paths(self) -> Iterable[bytes]:
-        """The URL paths that are eligible for the fast path."""
+        """The URL paths whose POST requests can be served with callbacks, bypassing ASGI."""
         return self._targets.keys()
 
     def try_request(self, path: bytes, pairs: Pairs, client: Any) -> FastRequest | None:
-        """Return a `FastRequest` if the headers of a POST qualify for the fast path, otherwise None."""
+        """Return a `FastRequest` if a POST's headers allow it to bypass ASGI, otherwise None."""
         request = FastRequest(self, self._targets[path], Headers(pairs), client)
         headers = request.headers
         try:
@@ -122,7 +122,10 @@ class FastRequest(Request):
         self.verb = target.name
 
     def accept_body(self, body: bytes) -> bool:
-        """Parse the body, and return True if the request can stay on the fast path."""
+        """Parse the body. Return False if the request must be handed to ASGI after all.
+
+        That is the case for an invalid body, a long-polling claim, and `submit_and_claim` under heavy load.
+        """
         headers = self.headers
         try:
             check_no_key_in_body(headers, body)

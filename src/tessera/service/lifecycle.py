@@ -108,7 +108,8 @@ def _check_protection(settings: Settings, tls: Tls | None, insecure: bool) -> No
     if not (local or tls is not None or settings.edge_secret or insecure):
         raise InvalidRequest(
             f"refusing to serve without TLS, because {settings.host} is reachable from other machines; "
-            "pass --tls-cert and --tls-key, set TESSERA_EDGE_SECRET, or pass --insecure"
+            "either pass --tls-cert and --tls-key, or set TESSERA_EDGE_SECRET if a reverse proxy "
+            "provides TLS, or pass --insecure"
         )
 
 
@@ -223,7 +224,8 @@ class _ServiceRunner(Struct, frozen=True):
     async def _offer_sign_in(self, engine: AsyncEngine, url: str) -> None:
         """Show a sign-in link for the web UI, or log the command that prints a link.
 
-        No link is shown without `show_link`, behind a reverse proxy, or if an agent started the service.
+        The link is passed to `show_link`, if set. Only the command is logged if the service is behind a
+        reverse proxy or was started by an agent.
         """
         if self.show_link is not None and not self.settings.edge_secret and not is_agents_process():
             with suppress(TesseraError):
@@ -330,11 +332,7 @@ async def _every(seconds: float, action: Callable[[], Awaitable[Any]], *, immedi
 
 
 def _listener_or_free(host: str, port: int) -> socket.socket:
-    """Return a server socket on `port`. If that port is taken, use a free port instead.
-
-    This calls `listen` on `port` immediately, because two services that start together can both bind it, and
-    only `listen` reveals the conflict.
-    """
+    """Return a server socket on `port`, or on a free port if `port` is taken."""
     with suppress(InvalidRequest):
         return _listen(_listener(host, port))
     listener = _listener(host, 0)  # this raises if the host was the problem

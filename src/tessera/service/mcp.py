@@ -143,7 +143,7 @@ def _check_accept(accept: bytes | None) -> None:
     kinds = (item.partition(";")[0].strip().lower() for item in accept.decode("latin-1").split(","))
     if not any(kind in _ACCEPT for kind in kinds):
         raise InvalidRequest(
-            "responses are JSON; send the header Accept: application/json, text/event-stream"
+            "the Accept header does not allow JSON; send Accept: application/json, text/event-stream"
         )
 
 

@@ -86,7 +86,7 @@ def _check_same(actual: str | None, expected: object, header: bytes) -> None:
     if actual != expected:
         raise Fault(
             HEADER_MISMATCH,
-            f"the {header.decode()} header is missing or differs from the same value in the JSON-RPC body",
+            f"the {header.decode()} header is missing or does not match the JSON-RPC body",
         )
 
 

@@ -31,7 +31,7 @@ class Gauge(Struct, frozen=True):
 
 
 def outcome_of(result: Any) -> str:
-    """Return the outcome label for an operation that succeeded."""
+    """Return the metrics label for a result: "empty" if a claim found no task, otherwise "ok"."""
     return EMPTY if isinstance(result, Empty) else OK
 
 
@@ -45,7 +45,7 @@ class Metrics:
         self.statuses: dict[int, int] = defaultdict(int)
 
     def record_latency(self, verb: str, us: int) -> None:
-        """Record the microseconds that an operation spent in the engine, including the disk sync."""
+        """Record the microseconds that an operation spent in the storage engine, including the disk sync."""
         histogram = self.latencies.get(verb)
         if histogram is None:
             histogram = self.latencies[verb] = Histogram(VERB_BOUNDS_US)

@@ -47,7 +47,10 @@ class Notifier:
                 del self._waiting[name]
 
     def on_commit(self, news: CommitSummary) -> None:
-        """Notify the channels affected by a commit."""
+        """Wake the requests that are waiting for what a database transaction just changed.
+
+        Requests wait for new events, for new feed items, or for a task to finish.
+        """
         if not self._waiting:
             return
         if news.foreign:

@@ -59,9 +59,9 @@ ALERTING: Final = (
 
 
 class Snapshot(Struct, frozen=True):
-    """A snapshot of the store's state and of the concurrency limit for claims.
+    """The figures for one metrics scrape. `limit` is how many claim requests may run concurrently.
 
-    The snapshot is taken on the event loop, so that another thread can format it as metrics.
+    They are collected on the event loop, so that another thread can format them.
     """
 
     health: Health

@@ -72,10 +72,10 @@ class CachedHead:
         self._params: Model | None = None  # the decoded form of `_body`
 
     def match(self, data: bytes) -> Model | None:
-        """Return the decoded parameters if `data` is exactly one request that matches this cached template.
+        """Decode the request in `data`, if its request line and headers match the cached ones.
 
-        Returns None if `data` does not match, or if the request is unusual and needs the regular validation
-        in `request_parsing`.
+        Returns the operation's parameters. Returns None if `data` differs, is not exactly one request, or
+        needs the full validation in `request_parsing`.
         """
         if not data.startswith(self._prefix):
             return None
@@ -131,7 +131,7 @@ class CachedHead:
 
 
 class RepeatedHeads:
-    """A cache of the request lines and headers that one connection has sent on the fast path."""
+    """One connection's cache of validated request headers, so that repeats can skip parsing."""
 
     __slots__ = ("_cached", "_fast_path", "unknown")
 
@@ -159,10 +159,10 @@ class RepeatedHeads:
         return None
 
     def learn(self, request: FastRequest) -> None:
-        """Cache the request line and headers of a request that has passed validation.
+        """Cache a validated request's line and headers, so that similar requests can skip parsing.
 
-        They are copied from `unknown`, the raw bytes that the `request` method last failed to match. Nothing
-        is cached unless those bytes hold exactly this one request.
+        The raw bytes come from the latest cache miss (`self.unknown`). Nothing is cached unless they hold
+        exactly this one request.
         """
         data, self.unknown = self.unknown, None
         if data is None or request.target.row.header not in (None, _KEY_FIELD):
@@ -179,9 +179,9 @@ class RepeatedHeads:
 
 
 def _expected_repeats(params: Model) -> int:
-    """Return how many repeated field names are legitimate in the JSON body that `params` came from.
+    """Return how many field names may repeat in a JSON body without being duplicate keys.
 
-    Normally there are none. In a `submit_and_claim` body, each nested submit may have its own
+    Normally none may. A `submit_and_claim` body lists several results, and each can have an
     `idempotency_key`.
     """
     if not isinstance(params, SubmitAndClaim):

@@ -87,9 +87,9 @@ class Headers:
         return self._values.get(name, b"") is None
 
     def last(self, name: bytes) -> bytes | None:
-        """Return a header's value, or None if the header is absent.
+        """Return a header's value, or None if the header is absent or was sent more than once.
 
-        Despite the method's name, a repeated header also gives None. Unlike `get`, this never raises.
+        Unlike `get`, this never raises.
         """
         value = self._values.get(name)
         return value and value.strip(_WHITESPACE)
@@ -233,7 +233,7 @@ def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str
     If the operation takes one parameter from an HTTP header, that header is read too.
     """
     if duplicates := path_params.keys() & fields.keys():
-        raise InvalidRequest(f"{min(duplicates)}: given twice; set this only in the URL path")
+        raise InvalidRequest(f"{min(duplicates)}: already in the URL path; remove it from the query string")
     if row.header is None:
         return models.convert({**path_params, **fields}, row.ask)
     if row.header in fields:
@@ -286,7 +286,7 @@ def _with_path_params(document: bytes, path_params: dict[str, str]) -> bytes:
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidRequest(lone_surrogate(error, document) or "the body is not a JSON object") from error
     if duplicates := path_params.keys() & fields.keys():
-        raise InvalidRequest(f"{min(duplicates)}: given twice; set this only in the URL path")
+        raise InvalidRequest(f"{min(duplicates)}: already in the URL path; remove it from the body")
     return msgspec.json.encode({**fields, **path_params})
 
 

@@ -30,7 +30,7 @@ CLOSE: Final = (b"connection", b"close")
 
 
 class RequestTracker:
-    """The service's helper for starting requests, adding common headers and recording outcomes."""
+    """Gives each incoming request an id, supplies common response headers, and logs the outcome."""
 
     def __init__(
         self, runtime: Runtime, cors: Cors, metrics: Metrics, requests: RequestLog, spans: Any
@@ -76,8 +76,8 @@ class RequestTracker:
     def has_only_standard_headers(self) -> bool:
         """True if `X-Request-Id` and `Date` are the only headers that must be added to a response.
 
-        This is the case when CORS is off and the service is not stopping. It assumes that the request body
-        has been read in full, because an unread body requires `Connection: close`.
+        This is the case when CORS is off and the service is not stopping. Use this property only after
+        reading the whole request body, because an unread body requires `Connection: close`.
         """
         return not (self.stopping or self._cors.is_on)
 

@@ -20,14 +20,14 @@ class WritableConnection(Protocol):
         """Read and discard input for a moment, then close the connection."""
 
     def on_fast_response(self, writer: FastPathWriter) -> None:
-        """Close the connection, start the next request or go idle. Called after a fast-path response."""
+        """After a response that bypassed ASGI, close the connection, start the next request, or go idle."""
 
 
 class AsgiWriter:
     """Writes the response to a request that goes through ASGI.
 
-    It writes the whole response in one call, which costs a third as much as sending two ASGI messages.
-    Uvicorn also uses this object as the request's transport.
+    Writing the whole response in one call costs a third as much as sending two ASGI messages. Uvicorn's own
+    writes also pass through this object, so that `close` can delay closing the connection.
     """
 
     __slots__ = ("_connection", "_cycle", "write")
@@ -93,7 +93,7 @@ class FastPathWriter:
         return self.disconnected or self._connection.transport.is_closing()
 
     def has_unread_body(self) -> bool:
-        """Return False, because a fast-path request has always arrived in full."""
+        """Return False, because this writer is used only for requests that have arrived in full."""
         return False
 
     def reply(self, status: int, headers: Pairs, body: bytes) -> None:

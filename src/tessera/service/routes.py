@@ -21,8 +21,7 @@ BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # large requests, so few 
 class Target(Struct, frozen=True):
     """An operation that a route can run, with its name and URL path template.
 
-    There is one instance per operation, so the engine can recognise calls to the same operation and batch
-    them.
+    Create only one per operation: the storage engine batches calls that have the same `run` object.
     """
 
     row: Row
@@ -50,8 +49,8 @@ class Route(Struct, frozen=True):
     def target(self, method: str, fields: dict[str, str]) -> Target | None:
         """Return the operation for an HTTP method, or None. HEAD is treated as GET.
 
-        `fields` is the parsed query string. If the method has several operations, a flag in `fields` selects
-        one. This call removes those flags from `fields`.
+        `fields` is the parsed query string. If operations share a path and method, a boolean parameter such
+        as `?meta=true` chooses between them, and is removed from `fields`.
         """
         targets = self.targets.get("GET" if method == "HEAD" else method)
         if targets is None:
@@ -96,10 +95,7 @@ class Routes:
                 yield route
 
     def by_verb(self) -> dict[str, Target]:
-        """Return the `Target` of every operation, keyed by operation name.
-
-        MCP uses these same instances, so that the engine can batch MCP calls together with HTTP calls.
-        """
+        """Return every operation that is served over HTTP, keyed by name."""
         flags = (flag for route in self for flag in route.targets.values())
         return {target.row.name: target for targets in flags for target in targets.values()}
 

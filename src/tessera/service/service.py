@@ -68,7 +68,7 @@ if TYPE_CHECKING:
 
 
 class Service:
-    """The ASGI application for one engine. Use it only from the event loop's thread."""
+    """The ASGI application that serves one store. Use it only from the event loop's thread."""
 
     def __init__(
         self,

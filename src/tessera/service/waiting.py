@@ -55,7 +55,10 @@ log = logging.getLogger("tessera.service")
 
 
 class LongPolling:
-    """Runs claims and reads for the service. It limits the load from claims, and lets requests long-poll."""
+    """Handles requests that may wait (long-poll) for a task to claim, a result or a feed item.
+
+    It also limits how many claim requests run concurrently.
+    """
 
     def __init__(
         self,
@@ -96,7 +99,7 @@ class LongPolling:
             waiters.stop()
 
     def on_commit(self, news: CommitSummary) -> None:
-        """Tell the waiting claims what a commit changed."""
+        """After a database commit, retry the waiting claim requests that it may affect."""
         for waiters in self._waiters_by_operation.values():
             waiters.on_commit(news)
 
@@ -108,7 +111,10 @@ class LongPolling:
         receive: Receive,
         is_disconnected: Callable[[], bool],
     ) -> Any:
-        """Run a claim when the service has capacity for it, and wait up to `wait_seconds` for a task."""
+        """Claim a task, waiting up to `wait_seconds` for one to become ready.
+
+        If too many claims are running, the request first waits for its turn.
+        """
         self.admission.check_rate_limit(caller.key_id)
         waiters = self._waiters_for(target)
         notifications_before = waiters.mark(params)
@@ -144,11 +150,11 @@ class LongPolling:
         params: ClaimNext | ClaimTask,
         is_disconnected: Callable[[], bool],
     ) -> Any:
-        """Run a lite claim: a claim decided by an ordered log, so that third parties can verify it.
+        """Run a `claim_next` or `claim_task` request, whose winner is decided by a verifiable log.
 
-        With a public log, a claim can take seconds. Lite claims therefore have their own concurrency limit,
-        so that they do not delay ordinary claims. The lease is kept if the client disconnects, because the
-        client will retry with the same idempotency key.
+        Writing to that log can take seconds, so these requests have their own concurrency limit and do not
+        delay ordinary claims. The lease is kept if the client disconnects, because the client will retry with
+        the same idempotency key.
         """
         if self._stopping:
             raise Unavailable("the service is stopping; try again shortly", definite=True)

@@ -1,8 +1,8 @@
-"""Claims that are long polling for a task, held in memory without a thread or a transaction.
+"""Hold workers' claim requests in memory until a task is ready (long polling).
 
-Claims that ask for the same queues, kinds and effect classes form a group. When a commit makes a task
-claimable, the first claim of each matching group is retried. If that claim gets a task, the group's next
-claim is retried too.
+A waiting request uses no thread or transaction. Requests that accept the same tasks form a group. When a task
+becomes ready, the first request of each matching group is retried. If that request gets a task, the group's
+next request is retried too.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | N
 
 
 class Waiter(Struct, eq=False):
-    """A waiting claim and the future that receives its result."""
+    """A claim request that is waiting for a task, and the future that receives its result."""
 
     caller: Caller
     params: Claim
@@ -37,7 +37,7 @@ class Waiter(Struct, eq=False):
 
 
 class WaitingClaims:
-    """The waiting claims, grouped by the tasks that they can accept."""
+    """The long-polling requests of workers that are waiting for a task."""
 
     def __init__(
         self,
@@ -72,8 +72,8 @@ class WaitingClaims:
     async def wait(self, caller: Caller, params: Claim, mark: int) -> Any:
         """Wait for a lease, or return an empty result after `params.wait_seconds`.
 
-        Cancel this call if the client disconnects. Cancelling releases any lease that the claim has just
-        acquired.
+        Pass the value that `self.mark` returned before the first claim attempt. If this coroutine is
+        cancelled, any lease that it has just acquired is released.
         """
         loop = asyncio.get_running_loop()
         waiter = Waiter(caller, params, loop.create_future())
@@ -145,10 +145,10 @@ class WaitingClaims:
             self._offer(group)
 
     def _offer(self, group: Group) -> None:
-        """Retry one waiting claim from `group`, a set of claims that accept the same tasks.
+        """Let the first idle request in `group` try to claim a task.
 
-        If no claim is free to retry because retries are already running, try again when one finishes. A
-        running retry may have read the store before the new task arrived.
+        If the group is busy with other attempts, do this when one of them ends, because they may have started
+        too early to see the new task.
         """
         if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):
@@ -160,9 +160,9 @@ class WaitingClaims:
             self._needs_retry.add(group)
 
     def _on_deadline(self, group: Group, waiter: Waiter) -> None:
-        """Retry a claim one last time when its wait ends.
+        """Make one last attempt to claim a task when a request's wait times out.
 
-        The retry checks the API key again and catches any task that was missed.
+        The attempt also checks that the API key is still valid.
         """
         waiter.timed_out = True
         if not waiter.trying and not waiter.future.done():

@@ -1,4 +1,4 @@
-"""Parse the report that an agent program prints about its run: final message, token usage and cost.
+"""Parse a coding agent's JSON output for its final message, token usage and cost.
 
 Supports Claude Code (`claude -p --output-format json` or `stream-json`) and Codex (`codex exec --json`). Both
 print JSON objects with a `type` field. Any other output is not treated as a report.
@@ -45,7 +45,10 @@ class AgentRun(Struct):
 
 
 def parse_run(lines: Iterable[bytes]) -> AgentRun | None:
-    """Parse a run from output lines. Return None if a line is not a JSON event or no run is reported."""
+    """Parse the JSON output of Claude Code or Codex into a summary of the agent's run.
+
+    Return None if the output is anything else.
+    """
     codex: AgentRun | None = None
     try:
         for event in _events(lines):
@@ -76,9 +79,9 @@ def record_job(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None
 
 
 def register(store: Tessera, lease: Lease, run: AgentRun) -> str:
-    """Register an agent run as an LLM call made under the lease, and return the call's job id.
+    """Create the record that tracks an agent run's usage and cost, and return the record's id.
 
-    The job id is the agent's session id. If that id is already taken, as for a resumed session, a suffix is
+    The id is the agent's session id. If that id is already taken, as for a resumed session, a suffix is
     added.
     """
     job_id = run.session

@@ -46,7 +46,7 @@ def is_async(handler: Handler) -> bool:
 
 
 class Attempt:
-    """A lease and the handler that works on it.
+    """One attempt at a task: runs the handler, keeps the lease alive and submits the outcome.
 
     Everything runs on the worker's event loop, except that a synchronous handler gets its own thread. That
     thread cannot be interrupted.
@@ -72,9 +72,10 @@ class Attempt:
     def give_up(self, at_once: bool) -> None:
         """Stop waiting for the handler because the worker is shutting down, and release the task.
 
-        The release gets only `SHUTDOWN_SECONDS`. If the handler has already returned a result, that result is
-        submitted instead, with retries until the lease expires. `at_once` limits that submit to
-        `SHUTDOWN_SECONDS` too.
+        Releasing times out after `SHUTDOWN_SECONDS`.
+
+        If the handler has already returned a result, that result is submitted instead. Submitting is retried
+        until the lease expires, or for only `SHUTDOWN_SECONDS` if `at_once` is set.
         """
         self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
         self._context.tell_stopping()
@@ -229,7 +230,10 @@ class Attempt:
                 return self._submit_success(output)
 
     async def _transition(self, request: Any, word: str, release: Release | None = None) -> Report:
-        """Await a request to split, park or release the task. Fail the attempt if the request is rejected."""
+        """Run the store call that splits, parks or releases the task, and return a report.
+
+        If the store rejects the call, the attempt is submitted as a failure.
+        """
         try:
             await request
         except (errors.InvalidRequest, errors.ScopeDenied, errors.Forbidden, errors.NotFound) as rejection:
@@ -278,9 +282,9 @@ class Attempt:
 
     @staticmethod
     def _hash(receipt: Receipt, output: Any) -> str:
-        """Return the hash that the store would have put in `receipt` if it had accepted `output`.
+        """Compute the receipt hash for `output`.
 
-        If this differs from `receipt.sha256`, a different result was submitted earlier under the same lease.
+        If it differs from `receipt.sha256`, a different result was submitted earlier under the same lease.
         """
         text = canonical(encode_with_models(output), "output", OUTPUT_BYTES_MAX)
         return receipt_hash(receipt.task_id, receipt.fencing_token, True, text, None)
@@ -304,7 +308,7 @@ class Attempt:
 
 
 def _describe(release: Release) -> str:
-    """Say why and for how long a task is released."""
+    """Describe a release for the log: its reason, and any delay or pause that it asks for."""
     paused = release.resource or "similar tasks"
     parts = (
         release.reason,

@@ -40,8 +40,8 @@ UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an
 class Entry(Struct, frozen=True, gc=False):
     """One encoded request that is waiting to be batched, and the future that receives its response.
 
-    For a successful result, `slot` is the finished task's concurrency slot. The batch can claim a new task to
-    fill that slot.
+    `slot` is set only when the request submits a successful result. The batch can then claim a new task to
+    run in the finished task's place.
     """
 
     request: Raw
@@ -52,9 +52,9 @@ class Entry(Struct, frozen=True, gc=False):
 class Batcher(ABC):
     """Sends the requests for one operation, in batches when several are ready.
 
-    A request is normally sent on the next iteration of the event loop. While `IN_FLIGHT` batches are awaiting
-    responses, new requests accumulate instead. They are sent together when their batch is full, or when an
-    earlier batch completes or has taken `SLOW_SECONDS`.
+    A request is normally sent on the next iteration of the event loop. If two batches are already awaiting
+    responses, new requests accumulate instead. They are sent when they fill a batch, or when an earlier batch
+    completes or has taken `SLOW_SECONDS`.
     """
 
     def __init__(self, store: AsyncTessera, operation: str) -> None:
@@ -89,7 +89,7 @@ class Batcher(ABC):
         return response
 
     async def close(self) -> None:
-        """Cancel the requests that are still under way. Call this when no attempt waits for a response."""
+        """Cancel any remaining requests. Call this only after all of the worker's tasks have ended."""
         for request in self._requests:
             request.cancel()
         if self._requests:
@@ -182,7 +182,7 @@ class HeartbeatBatcher(Batcher):
 
 
 class Refill(Struct, frozen=True):
-    """A claim for new tasks to replace finished ones, sent in the same request as their results."""
+    """A claim for the worker's next tasks, sent along with the results of its previous tasks."""
 
     fields: Mapping[str, Any]
     answered: Callable[[list[Lease]], None]
@@ -190,7 +190,7 @@ class Refill(Struct, frozen=True):
 
 
 class ResultBatcher(Batcher):
-    """Submits results in batches, and claims replacement tasks in the same request."""
+    """Submits results in batches, and claims the worker's next tasks in the same request."""
 
     def __init__(self, store: AsyncTessera, refills: Callable[[list[Slot]], Refill | None]) -> None:
         super().__init__(store, "submit")

@@ -46,7 +46,7 @@ async def with_outputs(store: AsyncTessera, lease: Lease) -> list[Outcome]:
 
 
 def caused(error: BaseException, lease: Lease) -> bool:
-    """Return True if a handler failed because some of its task's children are dead or cancelled."""
+    """Return True if a handler's `error` is due to a child task that is dead or cancelled."""
     if not any(child.state in ("dead", "cancelled") for child in lease.children):
         return False
     if isinstance(error, Failed) and not error.retry and error.__cause__ is None:

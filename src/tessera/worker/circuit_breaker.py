@@ -12,11 +12,11 @@ PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again,
 
 
 class CircuitBreaker:
-    """Counts the failures of a `tessera work` command that suggest a broken worker, not a bad task.
+    """Stops a misconfigured worker before it fails every task in the queue.
 
-    An example of such a setup failure is a missing program. Until the command first succeeds, a setup failure
-    releases the task without increasing its failure count. After that, it counts like any other failure.
-    After too many similar setup failures, the breaker opens and the worker must stop.
+    It counts setup failures: those that point to the worker instead of the task, such as a missing program.
+    The breaker opens after 3 similar setup failures, or after 10 in a row if the worker's command has ever
+    succeeded.
     """
 
     def __init__(self) -> None:
@@ -26,7 +26,10 @@ class CircuitBreaker:
 
     @property
     def spares_tasks(self) -> bool:
-        """True if a task should be released, not failed, when a broken worker makes its command fail."""
+        """True if a setup failure, such as a missing program, should not count against the task.
+
+        That is the case until the worker's first success, and again once the breaker has opened.
+        """
         return not self._has_succeeded or self.is_open
 
     @property
@@ -63,16 +66,19 @@ class CircuitBreaker:
 
 
 class ImmediateBreaker(CircuitBreaker):
-    """A circuit breaker that opens the first time a never-successful command cannot run.
+    """A circuit breaker that opens on the first setup failure, such as a missing program.
 
-    Use it for a worker that reports such a problem immediately and tries again later, instead of exiting.
+    After the worker's command has succeeded once, the usual, higher threshold applies.
     """
 
     @property
     def is_open(self) -> bool:
-        """True if the command could not run, and has either never succeeded or failed this way too often."""
+        """True if the worker must stop because its command cannot run.
+
+        One such failure is enough until the command first succeeds. After that, it takes ten in a row.
+        """
         return super().is_open or (self._failures > 0 and not self._has_succeeded)
 
     def reason(self, cause: str) -> str:
-        """Describe the last failure."""
+        """Explain why the worker stops. `cause` describes the last failure."""
         return f"the command cannot run: {cause}"

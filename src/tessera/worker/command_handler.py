@@ -53,10 +53,15 @@ class CommandHandler:
     ) -> None:
         """Create the handler.
 
-        With `text`, the command's stdout is returned as a string instead of being parsed as JSON. With
-        `truncate` as well, only the end of a long stdout is returned, so its size never fails the task.
-        `breaker` tracks failures caused by the worker's setup; without a breaker, every failure counts
-        against the task. `warn` receives messages for the user. `redact` removes secrets from errors.
+        Args:
+            command: The program and its arguments.
+            env: Extra environment variables for the command.
+            text: Return stdout as a string instead of parsing it as JSON.
+            truncate: With `text`, keep only the end of a long stdout instead of failing the task.
+            breaker: Lets a task be released instead of failed if the worker is misconfigured, and stops the
+                worker if that keeps happening.
+            warn: Receives messages for the user.
+            redact: Removes secrets from errors.
         """
         self._command = command
         self._env = env
@@ -147,11 +152,10 @@ class CommandHandler:
 
     @staticmethod
     async def _wait_for_exit(process: ChildProcess, context: Context) -> bool:
-        """Wait for the command to exit. Return True if it exited on its own, or False if it was terminated.
+        """Wait for the command to exit. Return False if it had to be terminated.
 
-        If the worker stops or the lease is lost, send SIGTERM and give the command a grace period to exit. A
-        lost lease is signalled by cancelling this coroutine. If the coroutine is cancelled while the worker
-        is shutting down, there is no grace period.
+        If the lease is lost or the worker starts shutting down, the command gets SIGTERM, and SIGKILL after
+        `GRACE_SECONDS`. The worker can cut that wait short during shutdown by cancelling this coroutine.
         """
         ended, interrupted = (
             asyncio.ensure_future(process.wait_async()),
@@ -176,8 +180,8 @@ def run_worker(worker: Worker, *, once: bool, drain: bool) -> None:
     """Run a worker as the main job of this process.
 
     Temporary directories left by killed workers are removed first. On SIGUSR1, the worker finishes its
-    running tasks and exits. If a handler raises `Unfit` (this worker cannot process any task), that is
-    re-raised as a `TesseraError`.
+    running tasks and exits. Raises `TesseraError` if a handler reports that this worker cannot process any
+    task.
     """
     sweep(SCRATCH_PREFIX)
     with ExitStack() as stack:
@@ -222,10 +226,10 @@ def _is_live(store: Tessera, lease: Lease) -> bool:
 
 
 def how_holder_ended(store: Tessera, lease: Lease) -> str:
-    """Work out how a command or agent ended its own lease, by looking at the task.
+    """Return the outcome to report when a command, instead of its worker, ended the lease.
 
-    Returns "parked" if the task now waits for input, and "split" if it waits for child tasks. Otherwise
-    returns "handed back", as after a submit or a release.
+    The outcome is "parked" if the task now waits for input, and "split" if it waits for child tasks. In all
+    other cases it is the generic "handed back".
     """
     with suppress(TesseraError):
         task = store.task(lease.task_id)

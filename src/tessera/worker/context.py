@@ -56,9 +56,9 @@ class Context:
     def lease(self) -> models.Lease:
         """The current lease.
 
-        A lease lasts at most the queue's `lease_seconds`, but the worker renews the lease if the task is
-        still making progress. After a renewal, this lease has a different `fencing_token` from the lease that
-        was passed to the handler.
+        When a long task nears the queue's `lease_seconds` limit and is still making progress, the worker
+        swaps its lease for a new one with a new `fencing_token`. Read the token from this property, because
+        the handler's `lease` argument is not updated.
         """
         return self._held.lease
 
@@ -66,7 +66,7 @@ class Context:
     def handover(self) -> models.Handover:
         """The information left for this attempt: instructions, notes, questions, progress and `checkpoint`.
 
-        The progress and checkpoint come from the previous attempt. The handover is fetched from the store on
+        The progress and checkpoint come from the previous attempt. The value is fetched from the store on
         first access and then cached.
         """
         return self._store.handover(self.lease.task_id)
@@ -183,8 +183,7 @@ class Context:
     def seconds_left(self) -> float:
         """The number of seconds until the lease expires if no further heartbeat succeeds.
 
-        The real time left may be slightly longer. The estimate counts from when the last successful request
-        was sent, not from when the store received it.
+        This is a cautious estimate: the real time left may be slightly longer.
         """
         return max(0.0, self._held.seconds_left)
 
@@ -216,13 +215,16 @@ class Context:
         self.check()
 
     async def told(self) -> None:
-        """Wait, in an `async` handler, until the lease is lost or the worker starts shutting down."""
+        """Wait until the handler is told to stop. For use in `async` handlers.
+
+        That happens when the lease is lost or the worker starts shutting down.
+        """
         with self._waiting(asyncio.Event()) as interrupted:
             await interrupted.wait()
 
     @contextmanager
     def _waiting(self, event: AnyEvent) -> Iterator[AnyEvent]:
-        """Yield `event`, and set it when the handler should stop."""
+        """Return a context manager during which a lost lease or a worker shutdown sets `event`."""
         self._waiters.append(event)  # before the check, because the event loop may interrupt in between
         try:
             if self._lost or self._stopping:
@@ -249,7 +251,7 @@ class Context:
 
     @property
     def held_lease(self) -> HeldLease:
-        """The worker's record of the lease, for built-in handlers."""
+        """The object that sends this lease's heartbeats. For use by Tessera's built-in handlers."""
         return self._held
 
     @property

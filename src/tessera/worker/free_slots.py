@@ -10,8 +10,8 @@ from tessera.core.limits import CLAIMS_PER_BATCH_MAX
 class Slots:
     """A count of free concurrency slots. Each running task occupies one slot.
 
-    Only one claim loop (the dispatcher) takes free slots. Slots that were free when it sent a claim are
-    therefore still free when the response arrives, however often the claim is repeated.
+    Only one claim loop takes free slots, so a slot cannot be taken while that loop waits for a claim's
+    response.
     """
 
     def __init__(self, size: int) -> None:
@@ -24,13 +24,17 @@ class Slots:
     def claim_limit(self) -> int:
         """The number of tasks to claim next.
 
-        The number starts at one, and doubles each time a claim gets as many tasks as it asked for. Idle
-        workers thus share a burst of tasks, instead of the first worker taking them all.
+        The number starts at one, and doubles each time a claim gets as many tasks as it asked for. Starting
+        small keeps one worker from taking a whole burst of tasks while others are idle.
         """
         return min(self.free, self._appetite)
 
     def take(self, count: int, asked: int) -> None:
-        """Occupy one slot for each of `count` newly claimed tasks. `asked` is the claim's limit."""
+        """Occupy one slot for each of `count` newly claimed tasks.
+
+        `asked` is the number of tasks requested. If all of them arrived, the next claim asks for twice as
+        many.
+        """
         self.free -= count
         self._appetite = min(2 * self._appetite, CLAIMS_PER_BATCH_MAX) if count >= asked else 1
 
@@ -45,7 +49,7 @@ class Slots:
 class Slot:
     """The unit of a worker's concurrency limit that one running task occupies.
 
-    When the task's handler returns, the slot is either freed or passed straight to a claim for the next task.
+    When the task's handler returns, the slot is either freed or reserved for the worker's next task.
     """
 
     __slots__ = ("_slots",)
@@ -55,10 +59,7 @@ class Slot:
 
     @property
     def is_beside_free_slots(self) -> bool:
-        """True if this slot is still occupied while some of the worker's other slots are free.
-
-        The worker's claim loop is then already polling for tasks to fill those other slots.
-        """
+        """True if this slot is occupied and the worker has at least one free slot."""
         return self._slots is not None and self._slots.free > 0
 
     def pass_on(self) -> bool:
@@ -70,7 +71,7 @@ class Slot:
         return slots is not None
 
     def free(self) -> None:
-        """Mark the slot as free. Does nothing if `pass_on` has already reserved it for another task."""
+        """Mark the slot as free, unless it has already been reserved for the worker's next task."""
         slots, self._slots = self._slots, None
         if slots is not None:
             slots.give_back(1)

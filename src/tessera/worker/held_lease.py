@@ -1,4 +1,7 @@
-"""Manage a lease that a worker holds: send heartbeats, renew the lease, and end it with retries."""
+"""Keep a worker's lease alive with heartbeats, and report the task's outcome to the store.
+
+Requests are retried while the store is unavailable.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +50,7 @@ class LeaseStatus(Enum):
 
 
 class Link(Struct, frozen=True):
-    """A worker's access to its store, shared by all of its leases.
+    """The store connection, request batchers and timers that all of a worker's leases share.
 
     `on_submit_delayed` is called if the store is slow to accept a result. Its arguments are the lease and the
     total number of seconds for which the submit will be retried.
@@ -65,16 +68,15 @@ class Link(Struct, frozen=True):
 class HeldLease:
     """A lease held by this worker.
 
-    The store decides whether the lease is still valid. Only while the store is unavailable does the worker
-    estimate the expiry with its local clock. If that estimate is too early, the only cost is that the task is
-    retried.
+    The store decides whether the lease is still valid. While the store is unavailable, the worker estimates
+    the expiry with its own clock. At worst, it gives up too early and the task is retried.
     """
 
     def __init__(self, link: Link, lease: models.Lease, slot: Slot | None = None) -> None:
         """Track a newly claimed lease.
 
-        `slot` is the task's share of the worker's concurrency limit. Submitting a successful result may reuse
-        it to claim the next task.
+        `slot` is the concurrency slot that the task occupies in this worker. After a success, the slot can go
+        straight to the next task.
         """
         self.lease = lease
         self.link = link
@@ -130,14 +132,18 @@ class HeldLease:
         self._made_progress = True
 
     def may_have_changed(self, fencing_token: int) -> bool:
-        """Return True if this worker's own renewal of the lease may have replaced `fencing_token`.
+        """Return True if `fencing_token` may be outdated only because this worker renewed the lease.
 
-        In that case, a `StaleLease` error for the old token does not prove that the lease is lost.
+        Renewing issues a new token, so a `StaleLease` error for the old token does not prove that the lease
+        is lost.
         """
         return fencing_token in (self._renewing_token, self.lease.fencing_token - 1)
 
     def seconds_until_progress(self) -> float | None:
-        """Return the seconds until new progress may be sent, or None if the handler has reported none."""
+        """Return the seconds until the next progress report may be sent, or None if none is pending.
+
+        Progress is sent at most once per second.
+        """
         if not self._has_progress:
             return None
         return max(0.0, PROGRESS_SECONDS - (self._runtime.elapsed_us() - self._progress_sent_us) / SECOND_US)
@@ -146,8 +152,8 @@ class HeldLease:
         """Send a heartbeat. Return the lease's status and the seconds until the next heartbeat is due.
 
         An ordinary heartbeat cannot extend a lease past `hard_expires_at`. If that time is near and the work
-        is still active, this also requests a renewal: a new lease with a new fencing token. If the store is
-        slow, this waits for its response until the lease has certainly expired.
+        is still active, this also requests a renewal: a new lease with a new fencing token. The request times
+        out once the lease has certainly expired.
         """
         progress, self._unsent_progress = self._unsent_progress, {}
         self._has_progress = False
@@ -183,7 +189,7 @@ class HeldLease:
     def _update(self, lease: models.Lease) -> None:
         """Update the deadline from a heartbeat response.
 
-        If the lease was renewed, also store its new token.
+        If the store replaced the lease with a new one, also adopt the new fencing token.
         """
         self._deadline_us = deadline_us(self._clock, lease)
         if lease.fencing_token != self.lease.fencing_token:
@@ -198,10 +204,11 @@ class HeldLease:
                 self.when_renewed(self.lease)
 
     async def _needs_renewal(self) -> bool:
-        """Return True if the lease is about to reach its maximum duration and the work is still active.
+        """Return True if the lease will soon hit its time limit and should be swapped for a new one.
 
-        If the work has shown no activity during the current lease, it may be hung. The lease is then left to
-        expire, so that the task is retried.
+        That requires a sign of life during the current lease, such as a progress report, a checkpoint or
+        command output. Otherwise the handler may be hung, so the lease is left to expire and the task is
+        retried.
         """
         hard_left_us = self._clock.local_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()
         if hard_left_us > self.lease.heartbeat_seconds * SECOND_US:
@@ -225,7 +232,10 @@ class HeldLease:
     def submit(
         self, ok: bool, output: Any, error: str | None, *, retry: bool = True
     ) -> Coroutine[Any, Any, models.Receipt]:
-        """Submit the result with the idempotency key `TASK:TOKEN`, which `tessera submit` also uses."""
+        """Submit the task's result and return the receipt.
+
+        The idempotency key is built from the task id and fencing token, as it is by `tessera submit`.
+        """
         return self._end_lease(partial(self._send_result, ok, output, error, retry))
 
     def _send_result(
@@ -241,8 +251,8 @@ class HeldLease:
     async def _send_failure(self, request: dict[str, Any], retry: bool) -> models.Receipt:
         """Submit a failed result.
 
-        Unlike a success, a failure is sent without a claim for the next task. The worker's `Listener` may
-        react to the failure by stopping the worker.
+        The request does not also claim the next task, as it would for a success, because the worker's
+        listener may want to stop the worker after a failure.
         """
         if not retry:
             # Not in a batch: an older service rejects the field. The failure must be recorded all the same.
@@ -264,7 +274,10 @@ class HeldLease:
             log.debug("%s: could not store the traceback: %r", self.lease.task_id, error)
 
     async def load_child_outputs(self) -> None:
-        """Fetch the child task outputs that the claim's response omitted, and put them in `self.lease`."""
+        """Fetch the outputs of child tasks that were too large to come with the lease.
+
+        They are added to `self.lease.children`.
+        """
         complete = await self.request(lambda token: children.with_outputs(self._store, self.lease))
         self.lease = structs.replace(self.lease, children=complete)
 
@@ -285,7 +298,7 @@ class HeldLease:
         return task.not_before if waits else None
 
     async def split(self, specs: Any) -> list[str]:
-        """Split the task into child tasks."""
+        """End the lease by creating a child task for each dict in `specs`. Return the children's ids."""
         return await self._end_lease(partial(self._send_children, specs))
 
     async def _send_children(self, specs: Any, token: int) -> list[str]:
@@ -297,7 +310,7 @@ class HeldLease:
             return await self._store.split(self.lease.task_id, token, specs)
 
     async def park(self, reason: str, resume_within: float | None, input_schema: Any) -> models.TaskView:
-        """Park the task until it receives input."""
+        """End the lease and make the task wait for input."""
         return await self._end_lease(
             lambda token: self._store.park(
                 self.lease.task_id, token, reason, resume_within, input_schema=input_schema
@@ -318,15 +331,10 @@ class HeldLease:
         )
 
     async def was_handed_back(self) -> bool:
-        """Return True if the lease was ended deliberately, rather than by expiry or cancellation.
+        """Return True if the handler ended the lease itself, for example by submitting a result.
 
-        A handler can do that by submitting a result, or by splitting the task into children, parking it to
-        wait for input, or releasing it. A submit stores a result with this lease's fencing token. The other
-        three store no result, so they are inferred when all of these are true:
-
-        - The lease is no longer active.
-        - The task was not cancelled.
-        - The task's failure count is unchanged, so the lease did not expire.
+        Splitting, parking or releasing the task also counts. Those leave no result to look for, so they are
+        assumed if the lease has ended although the task was not cancelled and has no new failure.
         """
         lease = self.lease
         try:
@@ -340,9 +348,9 @@ class HeldLease:
         return lease.fencing_token in tokens or (uncounted and not is_live)
 
     def limit_wait(self, seconds: float, *, results: bool) -> None:
-        """Allow at most `seconds` for releasing the lease, because the worker is shutting down.
+        """Shorten the timeout for releasing the task to `seconds`, because the worker is shutting down.
 
-        If `results` is True, the same limit applies to submitting a result. A result that is not submitted in
+        With `results`, also shorten the timeout for submitting a result. A result that is not submitted in
         time is lost.
         """
         self._release_seconds = seconds
@@ -390,11 +398,10 @@ class HeldLease:
             self.link.timer.schedule(self._check_delay, WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING)
 
     async def request(self, action: Callable[[int], Awaitable[T]]) -> T:
-        """Call `action` with the lease's fencing token, until the store responds.
+        """Call `action` with the lease's fencing token, retrying while the store is unavailable.
 
-        If the response to a renewal was lost, the store has issued a new token that this worker does not
-        know, and `action` raises `StaleLease`. In that case, repeat the renewal to get the new token, and
-        call `action` again.
+        The token changes when the worker renews a long task's lease. If `action` fails because of such a
+        change, it is called again with the new token.
         """
         tried = 0
         while True:

@@ -34,7 +34,7 @@ class StoreClock:
 
     @property
     def uncertainty_seconds(self) -> float:
-        """The maximum error of `local_us`, in seconds. Its estimates can be early, but never late."""
+        """The maximum error, in seconds, when a store timestamp is converted to this process's clock."""
         if self._offset_max_us is None or self._offset_min_us is None:
             return 0.0
         return max(0, self._offset_max_us - self._offset_min_us) / SECOND_US
@@ -52,9 +52,9 @@ class StoreClock:
             self._offset_max_us = other if self._offset_max_us is None else min(self._offset_max_us, other)
 
     def local_us(self, stamp: str) -> int:
-        """Convert a store timestamp to local time.
+        """Convert a timestamp from the store's clock to this process's monotonic clock.
 
-        The offset between the two clocks is only an estimate, so return the earliest possible local time.
+        The result errs on the early side, so that a lease never seems to last longer than it does.
         """
         assert self._offset_min_us is not None, "no response has provided the store's time"
         return instant_us(stamp) + self._offset_min_us

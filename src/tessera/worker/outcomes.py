@@ -11,12 +11,15 @@ from msgspec import Struct, structs
 class Split(Struct, frozen=True):
     """Return this from a handler to split the task into child tasks.
 
-    The task waits until every child has ended and is then claimed again, with the children's outputs in
-    `lease.children`. If `children` is empty, the handler is called again immediately. `lease.children` is
-    then a special empty list that is truthy, so that `if not lease.children` does not split again.
+    The task waits until every child has ended. Its handler then runs again, with the children's outputs in
+    `lease.children`.
+
+    Splitting into no children runs the handler again immediately. `lease.children` is then empty but truthy,
+    so the example below also works for zero pages.
 
     Attributes:
-        children: Up to 10,000 dicts, each with a `brief`. See `Tessera.split` for the optional keys.
+        children: Up to 10,000 dicts, each with a `brief` (the child's input). See `Tessera.split` for the
+            optional keys.
 
     Example:
         if not lease.children:
@@ -32,7 +35,7 @@ class Split(Struct, frozen=True):
 
 
 class Park(Struct, frozen=True):
-    """Return this from a handler to park the task until it receives input.
+    """Return this from a handler to make the task wait for input.
 
     No failure is counted. Once the task is resumed it is claimed again, with the input in `lease.inputs`.
 
@@ -57,8 +60,8 @@ class Release(Struct, frozen=True):
 
     Attributes:
         delay_seconds: How long to wait before the task can be claimed again.
-        pause_seconds: Also keep tasks that use the same resources from starting for this long, for example
-            after a provider's rate limit error.
+        pause_seconds: How long to hold back all tasks that use the same resources, for example after a
+            provider's rate limit error.
         resource: Pause only this resource. By default, all of the task's resources are paused. If the
             task uses no resources, tasks of the same kind are paused instead.
         reason: Why the task is released, for the worker's log.
@@ -87,8 +90,8 @@ class Failed(Exception):
 
     Attributes:
         retry: If False, the task fails permanently (becomes dead). Use this for errors that another attempt
-            cannot fix. Any dead or cancelled children are then taken to be the cause, so requeuing the task
-            later also requeues those children.
+            cannot fix. If the task was split and some of its child tasks failed or were cancelled,
+            requeuing it later also requeues those children.
     """
 
     retry = True  # for subclasses that do not call `__init__`

@@ -45,7 +45,7 @@ class Start(Protocol):
 def start_here(
     argv: Sequence[str], *, env: Mapping[str, str], stdin: Stream, stdout: Stream, stderr: Stream
 ) -> ChildProcess:
-    """Start a command in this process's working directory, adding `env` to this process's environment."""
+    """Start a command in the current directory, with the inherited environment plus `env`."""
     return ChildProcess(argv, env={**os.environ, **env}, stdin=stdin, stdout=stdout, stderr=stderr)
 
 
@@ -198,15 +198,17 @@ class Program:
         return size > before
 
     def update_lease_file(self, lease: bytes) -> None:
-        """Atomically replace the command's lease file with a renewed lease."""
+        """Atomically rewrite the file named by `TESSERA_LEASE_FILE` after the lease was renewed."""
         with atomic_write(self._directory / "lease.json", sync=False) as file:
             file.write(lease)
 
     def verdict(self, text: bool, *, truncate: bool = False, redact: Callable[[str], str] = str) -> Verdict:
         """Return the result to submit. Call this after the command has exited.
 
-        With `text` and `truncate`, oversized output is cut to its last `KEPT_BYTES` bytes. `redact` is
-        applied to a failed command's output before that is shortened.
+        Args:
+            text: Use stdout as a string instead of parsing it as JSON.
+            truncate: With `text`, keep only the last `KEPT_BYTES` bytes of an oversized output.
+            redact: Removes secrets from a failed command's output.
         """
         code = self._process.reap()
         self._stdout.seek(0)

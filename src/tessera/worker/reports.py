@@ -107,5 +107,5 @@ class Log:
         log.warning("could not claim a task (%s: %s); retrying", trouble.code, trouble)
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
-        """Log a warning that submitting a result is being retried."""
+        """Warn that the store has not accepted a result yet, and that the worker will keep trying."""
         log.warning("could not submit task %s; retrying for up to %.0f s", lease.task_id, seconds)

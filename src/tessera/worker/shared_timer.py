@@ -40,7 +40,7 @@ class SharedTimer:
             self._tick_at(due)
 
     def hasten(self, callback: Callback, seconds: float) -> None:
-        """Move an already scheduled `callback` forward, so that it runs within `seconds` from now.
+        """Make an already scheduled `callback` run earlier, within `seconds` from now.
 
         Does nothing if `callback` is not scheduled or is due sooner.
         """

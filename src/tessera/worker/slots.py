@@ -42,7 +42,7 @@ MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the
 
 
 class Settings(Struct, frozen=True):
-    """A worker's settings, including when it exits."""
+    """A worker's settings: what to claim, how long to wait, and when to exit."""
 
     queues: list[str]
     name: str
@@ -61,8 +61,8 @@ class WorkerRun:
     The worker has a fixed number of slots, each of which runs one task at a time. Normally, one claim loop
     (the dispatcher) fills all slots, and the request that submits a result also claims the slot's next task.
 
-    If `may_claim` is given, it must permit each claim. Every slot then has its own dispatcher, which claims
-    only after the slot's previous task was reported. An error in any part stops the run and is re-raised.
+    If `may_claim` is given, it is awaited before each claim and can delay the claim. Each slot then has its
+    own claim loop. An unexpected error stops the whole run and is re-raised.
     """
 
     def __init__(
@@ -175,8 +175,8 @@ class WorkerRun:
     async def _dispatch(self, slots: Slots) -> None:
         """Claim tasks whenever some of `slots` are free.
 
-        The idempotency key changes only after a claim has returned leases. If a response is lost, the next
-        claim therefore returns the same leases.
+        Claims reuse one idempotency key until one of them returns leases. If a response is lost, the next
+        claim thus recovers its leases.
         """
         key = self._runtime.new_id("work:")
         while not self._stopping.is_set():
@@ -202,7 +202,7 @@ class WorkerRun:
                 await self._idle(slots, response)
 
     async def _idle(self, slots: Slots, seconds: float) -> None:
-        """Pause for at most `seconds` before the next claim. A new task on a local store ends the pause."""
+        """Pause for at most `seconds` before the next claim. On a local store, wake up for a new task."""
         if self._may_claim is not None or self._waits:
             await _wait(slots.changed, seconds)
             return
@@ -281,7 +281,7 @@ class WorkerRun:
             self._clock.observe(sent_us, leases[-1].claimed_at, self._runtime.elapsed_us())
 
     def _refill(self, finished: list[Slot]) -> Refill | None:
-        """Build a claim for new tasks to replace the `finished` ones, to send along with their results.
+        """Build a claim for the worker's next tasks, to send along with finished tasks' results.
 
         The finished tasks' concurrency slots are reserved for this claim. Returns None if nothing should be
         claimed.
@@ -310,10 +310,10 @@ class WorkerRun:
         slots.give_back(limit - len(leases), found_nothing=True)
 
     async def _repeat_claim(self, key: str, limit: int, answered: Callable[[list[Lease]], None]) -> None:
-        """Claim replacements for finished tasks in a separate request, retrying temporary errors.
+        """Claim up to `limit` tasks and pass their leases to `answered`, retrying temporary errors.
 
-        `key` is the idempotency key of any earlier try in a `submit_and_claim` request. If that request
-        leased tasks but its response was lost, reusing the key returns those leases.
+        This is the fallback for a claim that could not be completed as part of a submit request. Reusing that
+        claim's idempotency `key` recovers any leases whose response was lost.
         """
         while not self._stopping.is_set():
             claim = self._claim(self._settings.queues, key, 0, limit)
@@ -328,11 +328,10 @@ class WorkerRun:
         await self._release_orphans(key)
 
     async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
-        """Await a request. If the worker stops first, cancel the request and return None.
+        """Await a request, but give up and return None `last_seconds` after the worker stops.
 
-        After the worker stops, the request gets `last_seconds` more to finish before it is cancelled. Set
-        this for a claim that returns promptly: the claim may already have leased a task, and the worker needs
-        the response to release that task.
+        The extra time lets a claim that is in progress finish, so that the worker learns which tasks it has
+        leased and can release them.
         """
         request = asyncio.ensure_future(awaitable)
         stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())
@@ -351,8 +350,8 @@ class WorkerRun:
     async def _release_orphans(self, key: str) -> None:
         """Release the leases that a cancelled or unanswered claim may have obtained.
 
-        To find them, repeat the claim with the same idempotency key. The repeated claim has an empty list of
-        task kinds, so it cannot lease a new task.
+        Repeating the claim with the same idempotency `key` returns those leases. The repeat accepts no task
+        kinds, so it cannot lease anything new.
         """
         with suppress(TesseraError, TimeoutError):
             async with asyncio.timeout(ORPHAN_SECONDS):
@@ -378,7 +377,7 @@ class WorkerRun:
     async def _process(self, lease: Lease, slot: Slot) -> None:
         """Run the handler for one leased task, report the outcome to the listener, and free `slot`.
 
-        If this raises, the whole worker stops, so the slot is left occupied.
+        An exception from this method stops the whole worker.
         """
         held = HeldLease(self._link, lease, slot)
         kind = lease.kind if lease.kind in self._handlers else ANY
@@ -401,10 +400,10 @@ class WorkerRun:
         slot.free()
 
     async def _claim_beside_poll(self, slot: Slot) -> None:
-        """Claim a task for `slot` immediately, although the main claim loop is already long polling.
+        """Claim a task for a newly freed `slot` now, instead of waiting for the worker's long poll.
 
-        The task that just left `slot` may have been blocking others through a concurrency limit. The long
-        poll would find those tasks only at the service's next periodic retry.
+        The task that just ended may have held back other tasks through a concurrency limit. The long poll
+        would notice that they can start only after a delay.
         """
         self._vacated.append(slot)
         await asyncio.sleep(0)  # the other attempts of a batch share the claim

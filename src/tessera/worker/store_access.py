@@ -55,7 +55,10 @@ class ThreadedTransport:
 
 
 class LoopTransport(ThreadedTransport):
-    """An async adapter for a store that is open in this process. Writes are awaited without a thread."""
+    """An async adapter for a store that is open in this process.
+
+    Writes go straight from the event loop to the storage engine. Reads run in a thread pool.
+    """
 
     def __init__(self, transport: LocalTransport, threads: ThreadPoolExecutor, writes: LoopWrites) -> None:
         super().__init__(transport, threads)

@@ -38,8 +38,9 @@ class Worker:
 
     When the handler ends:
 
-    - A return value is submitted as the task's output, with the idempotency key `TASK:TOKEN`.
-    - A returned `Split`, `Park` or `Release` splits, parks or releases the task.
+    - A return value is submitted as the task's output.
+    - Returning `Split` creates child tasks, `Park` waits for input, and `Release` puts the task back in its
+      queue.
     - An exception fails the attempt. The task is retried until it reaches the queue's `max_attempts`.
 
     Tasks run at least once, so a handler must be safe to run again after a crash.
@@ -82,8 +83,7 @@ class Worker:
             wait_seconds: How long each claim waits for a task (long polling), from 0 to 30. Applies only when
                 the store is a service.
             poll_seconds: The longest pause between claims when not long-polling, as on a local store. With an
-                SQLite file or PostgreSQL, a new task ends the pause early, unless a callback was set with
-                `Worker.ask_before_claims`.
+                SQLite file or PostgreSQL, a new task usually ends the pause early.
             grace_seconds: How long handlers may keep running after the worker is asked to stop.
             listener: Receives a report for each attempt. By default, reports are logged to `tessera.worker`.
             key: The API key with which to open `store`.
@@ -152,8 +152,8 @@ class Worker:
     def ask_before_claims(self, seconds_to_wait: MayClaim) -> None:
         """Set a callback that is awaited before each claim and can delay or restrict the claim.
 
-        The worker then claims one task at a time for each of its `parallel` slots, and only after the slot's
-        previous task was reported.
+        The worker then claims tasks one at a time instead of in batches. The listener receives a task's
+        report before the callback is asked about the task that takes its place.
 
         Args:
             seconds_to_wait: An async function without arguments. If it returns 0, the claim proceeds. If it

@@ -145,10 +145,9 @@ class Responses:
 
 
 def _result_models(row: Row) -> list[type[Any]]:
-    """Return the models that an operation can return.
+    """Return the response classes that an operation can return.
 
-    Most operations return a single model, `row.answer`. If `row.answer` has a msgspec tag, it is one member
-    of a union, and all members are read from the operation's return annotation.
+    Most operations have one. Those that return a tagged union have one for each member of the union.
     """
     if row.answer.__struct_config__.tag is None:
         return [row.answer]

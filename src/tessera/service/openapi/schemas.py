@@ -46,7 +46,7 @@ class Schemas:
     def for_response(self, models: list[type[Any]]) -> Schema:
         """Return a response schema in which every field is present, though it may be null.
 
-        Several models become a union, discriminated by their tag.
+        Several models become a union, in which the value of msgspec's tag field identifies the model.
         """
         schemas = [self._named(model, is_request=False) for model in models]
         if len(schemas) == 1:
@@ -131,7 +131,7 @@ class Schemas:
                 return {"type": name, **bounds(kind)}
             case inspect.RawType() | inspect.AnyType():
                 return {}
-        raise TypeError(f"no schema for {kind}")
+        raise TypeError(f"cannot convert the field type {kind} to a JSON Schema")
 
     def _union(self, kind: inspect.UnionType, is_request: bool) -> Schema:
         kinds = [member for member in kind.types if not isinstance(member, inspect.NoneType)]

@@ -47,7 +47,7 @@ class AlertPages:
         await self._actions.read(request, self._actions.key_name_query, None)  # the key may have been revoked
         name = request.form_value("channel")
         if self._notifier is None or name not in self._notifier.rules.channels:
-            raise NotFound("this service has no such channel; reload the page")
+            raise NotFound("this alert channel does not exist; reload the page")
         await self._notifier.send_test(name)
         return redirect(path_of("admin", "alerts", tested=name))
 

@@ -132,9 +132,9 @@ class AttentionCache:
         return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
 
     async def open_questions(self, request: PageRequest, queue: str | None) -> list[models.Question]:
-        """Return the open questions that the signed-in user may answer.
+        """Return the open questions from running tasks that the signed-in user may answer.
 
-        Only non-blocking questions are included, meaning that the worker keeps running after it asks.
+        Questions from tasks that have stopped to wait for the answer are left out.
         """
         params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
         found: models.Questions = await self._actions.read(request, "questions", params)
@@ -200,8 +200,8 @@ def totals_by_state(queues: dict[str, models.QueueHealth]) -> dict[str, int]:
 def _may_answer(request: PageRequest, question: models.Question) -> bool:
     """Return True if the signed-in user's API key may answer the question.
 
-    The key must have access to the task's kind. A key cannot answer its own question, unless it is an admin
-    key.
+    The key must have access to the task's kind. Unless it is an admin key, it must also differ from the key
+    that the worker used to ask.
     """
     caller = request.caller
     covered = caller.kinds is None or question.kind in caller.kinds

@@ -53,7 +53,7 @@ class Board:
         self._rendered: dict[bool, tuple[int, str, PublicPage]] = {}  # live flag -> (time, version, page)
 
     async def sample(self) -> None:
-        """Read newly completed tasks from the event log. Called every few seconds."""
+        """Update the board's per-minute counts of completed tasks. Called every few seconds."""
         async with self._reading:
             self._activity.add(await self._actions.engine.read(_DONE, ANONYMOUS, self._activity.place))
 

@@ -1,7 +1,7 @@
 """Bulk task changes (requeue, cancel, dismiss, edit and undo) started from the web UI.
 
-A change runs in the background, one batch at a time. Only users signed in with the API key that started a
-change see its progress.
+A change runs in the background, one batch at a time. Its progress is visible only with the API key that
+started it.
 """
 
 from __future__ import annotations

@@ -40,7 +40,10 @@ class Bucket(Struct, frozen=True):
 
 
 class Column(Struct, frozen=True):
-    """One series of a chart. Without a `colour`, it appears only in the table and the tooltip."""
+    """One data series of a chart, which is also a column in the chart's data table.
+
+    A series without a `colour` is not drawn, but still appears in the table and the tooltip.
+    """
 
     name: str
     colour: str  # the name of a CSS variable

@@ -74,8 +74,8 @@ class Answer:
     def _is_untouched(self, field: Field) -> bool:
         """Return True if the user left `field` blank or at its prefilled value.
 
-        A group (the inputs of a nested object) is untouched if it has no default of its own and all its
-        inputs are untouched.
+        A group (the inputs of a nested object) is untouched if all its inputs are. A group with its own
+        default never counts as untouched, so that its values are always sent.
         """
         if field.widget != "group":
             return self._texts(field) in ([], field.prefilled)

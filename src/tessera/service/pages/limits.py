@@ -39,8 +39,8 @@ class LimitPages(Handlers):
     async def define(self, request: PageRequest) -> Response:
         """Set a concurrency or rate limit from the submitted form.
 
-        If the form's numbers are blank, a limit on one queue is removed. A limit across all queues is kept
-        without numbers, so pausing its resource still pauses that resource in every queue.
+        Leaving the numbers blank removes a per-queue limit. For a limit shared by all queues, it only clears
+        the numbers; `unshare` removes such a limit.
         """
         numbers = {
             name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)
@@ -60,7 +60,7 @@ class LimitPages(Handlers):
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))
 
     async def unshare(self, request: PageRequest) -> Response:
-        """Remove the limit across all queues on the resource named in the form."""
+        """Remove a resource's shared limit, which all queues count against. The form names the resource."""
         params = models.convert({"resource": request.form_value("resource")}, models.SharedLimitRef)
         await self._actions.write(request, "remove_shared_limit", params)
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))

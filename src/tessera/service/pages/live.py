@@ -33,9 +33,9 @@ _REST_FACTOR: Final = 10  # the watcher reads the store for at most a tenth of t
 
 
 class LiveUpdates:
-    """Serves the long polls with which open web UI pages wait for changes.
+    """Tells web UI pages when to refresh, by answering their long polls.
 
-    Changes are counted per queue. A poll returns when a queue that its user can access has changed.
+    A poll returns when a queue that its user can access has changed.
     """
 
     def __init__(self, actions: PageActions) -> None:

@@ -97,7 +97,7 @@ class PageRequest:
 
 
 class PageActions:
-    """The services that page handlers use: the engine, API keys and sessions."""
+    """Gives page handlers access to the store's operations, and to forms, cookies and sessions."""
 
     def __init__(
         self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, settings: Settings, runtime: Runtime
@@ -147,7 +147,10 @@ class PageActions:
             request.form.setdefault(name, []).append(value)
 
     def check_form(self, request: PageRequest, token: str) -> None:
-        """Reject a form that has the wrong CSRF token or contains the signed-in API key."""
+        """Reject a form that has the wrong CSRF token, or that would leak the user's API key.
+
+        A key that was pasted into a field by mistake would otherwise be stored where others can read it.
+        """
         if not tokens_equal(request.form_value("form"), token):
             raise Forbidden("the form has expired or came from another page; reload and try again")
         if request.session is None:

@@ -72,9 +72,9 @@ class Work(Handlers):
         return await self._parked_page(request, await self._load_task(request), mode, None)
 
     async def resume(self, request: PageRequest) -> Response:
-        """Resume a parked (waiting) task with the submitted answer.
+        """Handle the answer form of a task that is waiting for input, and resume the task.
 
-        Raises `InvalidState` if the task has asked another question since the form was loaded.
+        Raises `InvalidState` if the task has asked another question since the page was loaded.
         """
         found, park = await self._load_task(request), _park(request)
         if park != found.view.parks:
@@ -211,7 +211,7 @@ def _answer_json(request: PageRequest, schema: str | None) -> bytes:
         return form_answers.json_of(request.form_value("input"), "Input")
     if mode != "fields" or (fields := _fields(schema)) is None:
         raise InvalidRequest(
-            "the form does not fit this question; reload the page, or answer as text or as JSON"
+            "the form's fields do not match this question; reload the page, or answer as text or as JSON"
         )
     return form_answers.Answer(fields, request.form).checked()
 

@@ -57,7 +57,7 @@ class Period(Struct, frozen=True):
         return SPANS.get(self.within, "")
 
     def coarse(self) -> Period:
-        """Return the period in daily buckets if it spans several days. Those are much faster to read."""
+        """Return the period with one-day buckets if it spans several days, to speed up queries."""
         if self.bucket <= HOUR:
             return self
         return Period(self.since // DAY * DAY, -(-self.until // DAY) * DAY, DAY, self.now, self.within)
@@ -124,8 +124,8 @@ async def read_table(
 ) -> Statistics:
     """Read a period's statistics for the table of queues or workers.
 
-    To save time, this omits wait times and per-interval run times. It includes each row's overall run time
-    percentiles.
+    The query is faster than `read_statistics`, because it skips wait times and computes run times only for
+    the whole period.
     """
     found: Statistics = await actions.read(request, _TABLE, _params(period, options))
     return found

@@ -20,8 +20,9 @@ HEADING_CHARS_MAX = 240
 class Row(Struct, frozen=True):
     """One open question in the web UI's list of questions.
 
-    `park` counts how often the task has been parked (made to wait for input), and is None for a non-blocking
-    question. `buttons` is set if the user can answer with one click, directly in the list.
+    `park` identifies the wait that an answer would end: 1 for the task's first wait for input, and so on. It
+    is None if the task keeps running without the answer. `buttons` is set if the user can answer with one
+    click, directly in the list.
     """
 
     path: str
@@ -39,8 +40,10 @@ class Row(Struct, frozen=True):
 def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[models.Question]) -> list[Row]:
     """Build the rows of the question list: blocking questions first, then non-blocking ones.
 
-    `parked` holds the tasks that are waiting for an answer, and `running` the non-blocking questions. `known`
-    is searched for the full question of each waiting task.
+    Args:
+        parked: The tasks that have stopped to wait for an answer.
+        running: The questions of tasks that are still running.
+        known: Open questions, from which the rows for `parked` get their text and answer buttons.
     """
     of_park = {(question.task_id, question.park): question for question in known}
     rows = []
@@ -73,7 +76,7 @@ def heading_and_rest(text: str) -> tuple[str, str]:
 
 
 def answer_text(question: models.Question) -> str:
-    """Return a question's answer in the words of its form, such as `Yes` or `ship: No, note: later`."""
+    """Format a question's answer for display, such as `Yes` or `ship: No, note: later`."""
     answer = decode(question.answer)
     if isinstance(answer, dict) and answer:
         return ", ".join(f"{name}: {_in_words(value)}" for name, value in answer.items())

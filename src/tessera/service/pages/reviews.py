@@ -55,7 +55,9 @@ class ReviewPage(Handlers):
                     "the form is invalid or was loaded for a different commit: reload the page"
                 )
             if not await self._is_open(request, question):
-                raise InvalidState("this review was already answered, or its task has moved on")
+                raise InvalidState(
+                    "this review was already answered, or its task is no longer waiting for it"
+                )
             drafts = _drafts(request, review.diff)
             comments = [Comment(*place, text) for place, text in drafts.items() if text]
             fields = {"decision": decision, "comment": _entered(request, "comment"), "comments": comments}
@@ -125,9 +127,9 @@ def path_for(question: models.Question) -> str | None:
 
 
 async def path_for_task(actions: PageActions, request: PageRequest, task: models.TaskView) -> str | None:
-    """Return the path of the page for `task`'s open code review, or None if there is none.
+    """Return the URL path of the code review that `task` is waiting for, or None.
 
-    `task` is either a merge task, or a finished task whose branch is waiting to be merged.
+    `task` is either the finished task that produced a branch, or the task that merges the branch.
     """
     if task.queue.endswith(_LANDINGS):
         params = models.ListQuestions(task_id=task.task_id, open=True)

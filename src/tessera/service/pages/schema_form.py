@@ -27,13 +27,15 @@ _COMBINED: Final = frozenset(
 
 
 class Field(Struct, frozen=True):
-    """A form field.
+    """One field of an HTML form, generated from a JSON Schema.
 
-    `name` is the JSON property, or None if the field is the entire value. `widget` is text, long, integer,
-    number, decimal, date, instant, boolean, choice, choices, lines, group or json. A `group` is a nested
-    object, and `parts` holds its fields. `lines` is an array entered one item per line, and `parts` holds the
-    single field that describes an item. Choices are JSON-encoded. `schema` describes the values other than
-    null.
+    Attributes:
+        name: The JSON property, or None if the field is the entire value.
+        widget: The kind of input: text, long, integer, number, decimal, date, instant, boolean, choice,
+            choices, json, group (a nested object) or lines (an array, entered one item per line).
+        schema: The field's JSON Schema. Whether null is allowed is recorded in `nullable` instead.
+        choices: The values to choose from, JSON-encoded.
+        parts: The fields of a group, or the field that describes one item of `lines`.
     """
 
     input: str
@@ -71,17 +73,17 @@ class Field(Struct, frozen=True):
 
     @property
     def low(self) -> str:
-        """The smallest allowed number, if any."""
+        """The input's HTML `min` attribute, or "" if the schema sets no minimum."""
         return _bound(self.schema.get("minimum"))
 
     @property
     def high(self) -> str:
-        """The largest allowed number, if any."""
+        """The input's HTML `max` attribute, or "" if the schema sets no maximum."""
         return _bound(self.schema.get("maximum"))
 
     @property
     def longest(self) -> str:
-        """The largest allowed length, if any."""
+        """The input's HTML `maxlength` attribute, or "" if the schema does not limit the length."""
         return _bound(self.schema.get("maxLength"))
 
     @property
@@ -115,7 +117,10 @@ def button_field(fields: list[Field] | None) -> Field | None:
 
 
 def _field(place: str, name: str | None, part: object, required: bool, default: Any, levels: int) -> Field:
-    """Build the form field for one schema. `default` comes from the default of the enclosing object."""
+    """Build the form field for one JSON Schema.
+
+    If `default` is not None, it overrides the schema's own default.
+    """
     schema, nullable = _simplified(part if isinstance(part, dict) else {})
     default = schema.get("default") if default is None else default
     widget, choices = _widget(schema) if _COMBINED.isdisjoint(schema) else ("json", ())
@@ -150,7 +155,7 @@ def _field(place: str, name: str | None, part: object, required: bool, default: 
 
 
 def _properties(place: str, schema: dict[str, Any], default: Any, levels: int) -> tuple[Field, ...]:
-    """Return the fields of an object. Inputs are numbered in the alphabetical order of the properties."""
+    """Return a form field for each property of an object schema, or () if it is too complex."""
     properties, required = schema.get("properties"), schema.get("required")
     needed = set(required) if isinstance(required, list) else set()
     if not isinstance(properties, dict) or len(properties) > FIELDS_MAX or not needed <= properties.keys():

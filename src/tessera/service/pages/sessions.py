@@ -69,7 +69,7 @@ class Sessions:
         self._by_hash.pop(digest(secret or ""), None)
 
     def guest_secret(self) -> str:
-        """Return a new secret for the cookie that accompanies the sign-in form."""
+        """Return a new cookie value for a signed-out visitor, to protect the sign-in form from CSRF."""
         return self._runtime.token()
 
     def guest_token(self, secret: str) -> str:

@@ -34,8 +34,8 @@ class SlowWorker(Struct, frozen=True):
 def slow_workers(queue: str, workers: Sequence[Series]) -> Iterator[SlowWorker]:
     """Yield each of a queue's workers whose median run time is at least twice that of the others.
 
-    Workers that fail far more often than a given worker are left out of its comparison, because failed
-    attempts are often quick.
+    Failed attempts are often quick, which would make a reliable worker look slow. Each worker is therefore
+    compared only with workers whose failure rate is similar or lower.
     """
     medians = {
         series.name: series.totals.run_p50

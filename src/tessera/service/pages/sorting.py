@@ -34,11 +34,11 @@ class Sorting:
 
     @property
     def order(self) -> str:
-        """The `order` for the statistics query, such as "cost", which decides the rows that are fetched."""
+        """The ranking, such as "cost", by which the statistics query picks its top rows."""
         return FIGURES[self.column][1] if self.column in FIGURES else "attempts"
 
     def figure(self, series: Series | None) -> float | None:
-        """Return a series' value in the sorted column."""
+        """Return the number to sort a table row by, given the statistics of its worker or queue."""
         return None if series is None else getattr(series.totals, FIGURES[self.column][0])
 
     def apply(self, items: Iterable[Item], value: Callable[[Item], float | str | None]) -> list[Item]:

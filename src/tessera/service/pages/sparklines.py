@@ -10,7 +10,10 @@ _HEIGHT: Final = 20
 
 
 def sparkline(series: Series) -> tuple[str, str]:
-    """Return SVG paths for a series' done and failed columns, stacked. Each bucket is one unit wide."""
+    """Return two SVG paths for a small stacked bar chart: tasks done, and failed attempts.
+
+    Each time interval is one unit wide.
+    """
     highest = max(map(sum, zip(series.done, series.failed, strict=True)), default=0)
     lower, upper = [], []
     for place, counts in enumerate(zip(series.done, series.failed, strict=True)):

@@ -65,8 +65,7 @@ class SwarmPages(Handlers):
     async def card(self, request: PageRequest) -> Response:
         """Show the detail page of a task on the board.
 
-        The id in the URL may also belong to one of the task's follow-ups: a merge task, or a task that
-        revises the agent's branch.
+        Given the id of a task that merges or revises an agent's branch, this shows the original task.
         """
         check_query(request.fields)
         found = await self._details(request)
@@ -98,7 +97,10 @@ class SwarmPages(Handlers):
         return redirect(path_of("admin", "swarm", queue=shown, added=task_id))
 
     async def retry(self, request: PageRequest) -> Response:
-        """Requeue a card's failed task or failed merge task, unless it has been retried already."""
+        """Retry a coding agent's failed task, or the failed merge of its branch.
+
+        Nothing happens if the task has already been retried.
+        """
         card = (await self._details(request)).card
         if card.can_retry:
             params = models.RequeueTasks(task_ids=[card.last_id])
@@ -108,10 +110,9 @@ class SwarmPages(Handlers):
         return self._return(request, card)
 
     async def cancel(self, request: PageRequest) -> Response:
-        """Cancel a task on the board.
+        """Cancel a coding agent's task.
 
-        If the task has moved on to a follow-up, such as a revision or a merge task, that follow-up is
-        cancelled.
+        If the agent's branch is already being revised or merged, that revision or merge is cancelled.
         """
         card = (await self._details(request)).card
         if card.can_cancel:

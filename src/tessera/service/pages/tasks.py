@@ -268,7 +268,10 @@ def _instant(stamp: str) -> int:
 
 
 def _edits(request: PageRequest) -> dict[str, object]:
-    """Return the edits in the form. Empty fields leave the tasks unchanged."""
+    """Return the new values, such as `priority`, that the user entered in the bulk edit form.
+
+    Blank fields are left out.
+    """
     given = {
         name: request.form_value(f"new_{name}").strip()
         for name in ("priority", "queue", "delay", "end", "brief")

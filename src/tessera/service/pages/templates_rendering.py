@@ -222,7 +222,10 @@ def marked(content: str) -> Markup:
 
 
 def highlighted(content: str, pattern: re.Pattern[str]) -> Markup:
-    """Escape text and mark the matches of a pattern that consists of one group."""
+    """Escape `content` and wrap each match of `pattern` in `<mark>`.
+
+    The whole pattern must be enclosed in a single capture group.
+    """
     return Markup("").join(
         Markup("<mark>{}</mark>").format(part) if number % 2 else escape(part)
         for number, part in enumerate(pattern.split(content))

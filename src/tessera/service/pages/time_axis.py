@@ -74,10 +74,10 @@ class TimeAxis:
 
 
 def _shortened(gaps: Sequence[tuple[int, int]], total: int) -> tuple[set[tuple[int, int]], int]:
-    """Choose the idle gaps to compress. Return them, and the part of `total` left to draw to scale.
+    """Choose the idle gaps that would dominate the timeline and should be compressed.
 
-    As many gaps as possible are chosen, longest first. Each chosen gap must be longer than a second, and
-    longer than all the time that is left to draw to scale.
+    Return those gaps, and the rest of the `total` duration. Every chosen gap is longer than that rest, and
+    longer than a second.
     """
     longest = sorted(gaps, key=lambda gap: gap[0] - gap[1])[:_BREAKS_MAX]
     count, rest, remaining = 0, total, total

@@ -128,7 +128,7 @@ class Timeline:
 
 
 def of_task(task_id: str, history: History, errors: Mapping[int, str]) -> Timeline:
-    """Return a task's timeline. `errors` has the errors to show, by fencing token."""
+    """Return a task's timeline. `errors` maps an attempt's fencing token to its error."""
     steps = [step for step in history.steps if step.kind == "step"]
     rows = []
     if inherited := [step for step in steps if step.is_inherited]:
@@ -166,7 +166,8 @@ def of_task(task_id: str, history: History, errors: Mapping[int, str]) -> Timeli
 def of_nodes(nodes: Sequence[Node], details: Details, path: str, now: int) -> Timeline:
     """Return a workflow's timeline, with one row per node.
 
-    A node can be a collapsed group of similar tasks. Its row then has a tick where each task ended.
+    A node can be a collapsed group of similar tasks. Its row then has a small vertical line at each task's
+    end time.
     """
     rows = []
     for node in nodes:

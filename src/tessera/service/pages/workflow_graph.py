@@ -83,7 +83,11 @@ def _height(node: Node) -> int:
 
 
 def _arrange(layers: Sequence[list[Box]], *, is_vertical: bool) -> tuple[int, int]:
-    """Center each layer, with its boxes in the order of their predecessors. Return the drawing's size."""
+    """Set the position of every box, and return the drawing's width and height.
+
+    Each layer is centered. Its boxes are sorted to lie near the boxes that they connect to in the previous
+    layer.
+    """
 
     def across(box: Box) -> int:
         return box.width if is_vertical else box.height
