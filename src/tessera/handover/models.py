@@ -105,7 +105,7 @@ class AskInstructions(Model, frozen=True):
 
 
 class QueueInstructions(Answer, frozen=True):
-    """A queue's instructions. Instructions that apply to all task kinds come first."""
+    """The instructions for a queue's workers. Those that apply to all task kinds come first."""
 
     instructions: list[Instructions]
 

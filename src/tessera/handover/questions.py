@@ -123,10 +123,11 @@ def question(tx: Transaction, runtime: Runtime, caller: Caller, request: Questio
 
 
 def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQuestions) -> Questions:
-    """List questions and their answers, oldest first, including the questions of parked tasks.
+    """List the questions that workers have asked, with their answers, oldest first.
 
-    The list covers one task, or every queue that the caller can access. With `open`, it has only questions
-    that are waiting for an answer.
+    The list covers one task, or every queue that the caller can access. It includes the questions that tasks
+    asked when they stopped to wait for input. With `open`, it has only questions that are waiting for an
+    answer.
     """
     queues = tasks.covered(tx, caller, request.queue)
     last = _get_question(tx, caller, request.after)[0].question if request.after else 0

@@ -1,8 +1,7 @@
-"""Decide whether tasks are blocked by a lock, a limit, a pause or a reservation.
+"""Decide whether a task may start, or is blocked by a limit, a pause or a lock.
 
-A reservation keeps a resource free for an earlier task that is waiting to lock it. Tasks are checked a group
-at a time: a task group is a set of tasks with the same queue, kind, allowed side effects, priority and
-resources.
+A task is also blocked if it would take a resource that an earlier task is waiting to lock. Tasks that have
+the same priority and requirements form a *task group*, and are checked together.
 
 The code that claims tasks and the code that counts blocked tasks both use this module, so the two always
 agree.
@@ -36,8 +35,7 @@ Group = TypeVar("Group", bound=GroupRow)
 class Hold(Struct, frozen=True):
     """The reason why some tasks cannot start: they must wait for `resource`.
 
-    `mark` is the access mode that is blocked. For example, with `ALONE`, the tasks that need an exclusive
-    lock on the resource must wait.
+    `mark` says how the blocked tasks want to use the resource, such as `+` (shared) or `!` (exclusive).
     """
 
     resource: str
@@ -47,20 +45,20 @@ class Hold(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """A string that names what the blocked tasks wait for, stored in the `held` column.
+        """The name of the wait list that the blocked tasks join.
 
-        Tasks that wait for shared use of the resource `db` get the key `db`. All other tasks wait in an
-        ordered list, whose key adds `*` and the access mode: `db*!` for an exclusive lock on `db`. Tasks that
-        are blocked by an earlier task's pending lock always wait in an ordered list.
+        Usually this is just the resource's name, such as `db`. When a lock is involved, tasks must be
+        unblocked in order, so each access mode has a separate list. For example, tasks in `db*!` wait for
+        exclusive (`!`) access to `db`.
         """
         return self.resource if self.mark == TOGETHER and not self.after else f"{self.resource}*{self.mark}"
 
     @property
     def needle(self) -> str:
-        """The substring to search for in the `uses` column, such as `,"+db"`.
+        """The text that SQL searches for in the `uses` column to find the blocked tasks.
 
-        A task whose column contains the substring needs the unavailable resource. The query replaces the
-        column's opening `[` with a comma, so that the first entry can match too.
+        For example, `,"+db"` finds tasks that need shared access to `db`. The column is a JSON array, so
+        replace its opening `[` with a comma before searching.
         """
         return "," + json_text((INSIDE if self.mark == USED_INSIDE else self.mark) + self.resource)
 
@@ -74,8 +72,8 @@ class Capacity:
     def __init__(self, tx: Transaction, queue: QueueRow, *, claims: SharedResources | None = None) -> None:
         """Load the queue's limits, and the current usage of the queue and of each task kind.
 
-        To claim tasks, pass `claims`: the transaction's cache of the resources whose limits span all queues.
-        The rows that are read then stay locked until the transaction ends. Omit `claims` for read-only use.
+        `claims` caches the usage of cross-queue limits. Pass it when claiming tasks: the rows that are read
+        then stay locked until the transaction ends. Omit it for read-only use.
         """
         locking = claims is not None
         self.shared = claims or SharedResources(tx)
@@ -123,16 +121,16 @@ class Capacity:
     def usage(self, row: LimitStateRow) -> Usage:
         """Return the `Usage` of the resource that `row` describes.
 
-        First load the resource's usage in other queues, with `self.shared.read`.
+        The caller must already have called `self.shared.read`, which loads the usage in other queues.
         """
         known = self.usages.get(("", row.resource))
         return known or usage_of(self._tx, self.rules, row, self.shared.usages.get(row.resource))
 
     def free(self, groups: Sequence[Group]) -> list[Group]:
-        """Return the task groups whose first task may start. Call `read` on the groups first.
+        """Filter `groups` down to the task groups whose next task may start now.
 
-        As a side effect, a cause that blocks many of the groups (such as one locked resource) is added to
-        `self.skipped`, so that later queries can filter out those groups in SQL.
+        The caller must already have called `self.read(groups)`. If one resource blocks many of the groups, it
+        is noted in `self.skipped`, so that later queries can leave those groups out.
         """
         holds = [self.hold(group) for group in groups]
         blocking = Counter(hold for hold in holds if hold is not None)
@@ -142,16 +140,17 @@ class Capacity:
         return [group for group, hold in zip(groups, holds, strict=True) if group.head and hold is None]
 
     def skip(self) -> str | None:
-        """Return the SQL parameter that excludes groups of blocked tasks from a query.
+        """Return a JSON query parameter that filters out tasks already known to be blocked.
 
-        The value is `self.skipped` as JSON, or None if that list is empty.
+        Return None if there is nothing to filter out.
         """
         return json_text([(hold.needle, hold.after) for hold in self.skipped]) if self.skipped else None
 
     def hold(self, group: GroupRow) -> Hold | None:
-        """Return the reason why the next task in `group` cannot start, or None if it can.
+        """Return the reason why the next task in a task group cannot start, or None if it can.
 
-        Also return None if the group has no ready task. Call `read` on the group first.
+        Also return None if the group has no ready task. The caller must already have passed `group` to
+        `self.read`.
         """
         if group.head is None:
             return None
@@ -161,11 +160,11 @@ class Capacity:
         return self._hold(name, mark, NEVER_US, rank) if rank < group.head else None
 
     def last_admitted(self, uses: str) -> str:
-        """Return the last position in claim order at which a task that needs `uses` may start.
+        """Return the sort key of the first task that is waiting to lock a resource in `uses`.
 
-        The cutoff is the position of the first task that is waiting for a conflicting lock, because later
-        tasks must not overtake that task. Return `LAST` if there is no cutoff. Call this only if the
-        resources themselves are available.
+        Tasks that need `uses` and sort after this key must not start, or they would overtake the waiting
+        task. If no task waits for a conflicting lock, return `LAST`, which sorts after every key. This does
+        not check whether the resources are currently free.
         """
         return self._first_request(uses)[0]
 
@@ -174,8 +173,8 @@ class Capacity:
     ) -> int:
         """Return the earliest time at which the limits on all of `targets` let a task start.
 
-        Return 0 if a task may start immediately. Each entry pairs an access mode (such as shared or
-        exclusive) with the queue, a task kind or a resource.
+        Return 0 if a task may start immediately. `targets` lists what the task would count against (its
+        queue, its kind and its resources), each with an access mode such as shared or exclusive.
 
         To ask what would happen if more tasks started, pass simulated usage in `tried`. Targets that are
         missing from `tried` use their real usage.
@@ -197,9 +196,9 @@ class Capacity:
         return min(((self.reservations.first(*used), *used) for used in marked), default=(LAST, "", ""))
 
     def _in_use(self, uses: str) -> Hold | None:
-        """Return a `Hold` if a resource in `uses` is unavailable, otherwise None.
+        """Return the reason why a task must wait for a resource in `uses`, or None if all are free.
 
-        If several are unavailable, choose the one with the longest wait.
+        If several resources are unavailable, report the one with the longest wait.
         """
         hold = None
         for mark, name in resources.marked(uses):
@@ -209,27 +208,25 @@ class Capacity:
         return hold
 
     def _hold(self, name: str, mark: str, until: int, after: str = "") -> Hold:
-        """Build the `Hold` that makes tasks wait for the resource `name`.
+        """Build a `Hold`, the record of why tasks must wait for the resource `name`.
 
-        The access mode `mark` is kept, with one exception. While a parent resource such as `src` is locked,
-        tasks that want to lock `src/api` (`INSIDE`) are blocked just like tasks that want to share it
-        (`USED_INSIDE`). Both are then recorded as `USED_INSIDE`.
+        A lock on a parent such as `src` blocks every use of `src/api`, whether shared or exclusive. In that
+        case both kinds of task get the same `Hold`.
         """
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:
-        """Return True if a text search for `hold.needle` matches only tasks that are blocked.
+        """Return True if SQL can safely filter out the tasks that `hold` blocks.
 
-        The search is too broad when a parent resource blocks only the locks on its children (`INSIDE`). For
-        example, pausing `src` blocks a task that locks `src/api`. A task that merely shares `src/api` may
-        start, but it has the same `/src` entry in its `uses` column.
+        The SQL filter cannot tell whether a task locks a child resource or only shares it. That sometimes
+        matters: pausing `src` blocks a task that locks `src/api`, but not a task that shares `src/api`.
         """
         return hold.mark != INSIDE
 
 
 def used_by(uses: str) -> list[tuple[str, Target]]:
-    """Decode a task's `uses` column into (access mode, key in `Capacity.usages`) pairs.
+    """Decode a task's `uses` column into an `(access mode, (kind, resource))` pair per resource.
 
-    For example, an exclusive lock on `db` becomes `("!", ("", "db"))`.
+    The kind is always empty. It is there to match the keys of `Capacity.usages`.
     """
     return [(mark, ("", name)) for mark, name in resources.marked(uses)]

@@ -29,7 +29,10 @@ from tessera.storage.port import Transaction
 
 
 class Pause(Struct, frozen=True):
-    """A temporary ban on starting the tasks of a queue, a task kind or a resource."""
+    """A period during which certain tasks may not start.
+
+    It covers a whole queue, one task kind, or the tasks that use one resource.
+    """
 
     queue: int
     resource: str
@@ -90,7 +93,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 
 
 def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: PauseStarts) -> PausedStarts:
-    """Stop the tasks of a queue, a task kind or a resource from starting for a number of seconds.
+    """Temporarily stop tasks from starting: a whole queue, one kind, or those that use a resource.
 
     Use this when a provider reports a rate limit. Existing leases continue. Only an admin key can shorten a
     pause, or end it with `seconds` set to 0. For other keys, a shorter pause has no effect. If the resource
@@ -141,18 +144,18 @@ def check_pause_length(caller: Caller, seconds: float) -> None:
 def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
     """Choose what to pause when a worker releases a task and asks for a pause.
 
-    Pause `resource` if it is given. Otherwise pause the task's shared resources. If the task has none, pause
-    its kind. Each target is returned as `("", resource)` or `(kind, "")`.
+    Pause `resource` if it is given. Otherwise pause the resources that the task uses without locking them. If
+    there are none, pause the task's kind. Each target is returned as `("", resource)` or `(kind, "")`.
     """
     shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
     return [("", name) for name in shared] or [(task.kind, "")]
 
 
 def lock_for_release(tx: Transaction, task: TaskRow, targets: list[tuple[str, str]]) -> None:
-    """Lock the database rows that change when a worker releases `task` and asks for a pause.
+    """Lock the database rows needed to release `task` and pause the resources in `targets`.
 
-    Call this before `planned`, which reads those rows. To avoid a deadlock with a claim on PostgreSQL, the
-    rows are locked in the order that a claim uses: the task's group, then the resources by name.
+    Call this before reading those rows. They are locked in the same order as during a claim, which avoids a
+    deadlock on PostgreSQL.
     """
     paused = {resource for _, resource in targets if resource}
     if paused and task.uses is not None:
@@ -171,7 +174,8 @@ def planned(
 ) -> list[Pause]:
     """Build a pause for each (kind, resource) pair in `targets`, without saving anything.
 
-    Only an admin key can shorten an existing pause.
+    If a target is already paused for longer than `seconds`, the longer pause is kept, unless the caller is an
+    admin.
     """
     until = tx.now + int(seconds * SECOND_US)
     pauses = []
@@ -190,7 +194,7 @@ def planned(
 
 
 def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause]) -> None:
-    """Save pauses and record their events."""
+    """Save `pauses`, which temporarily stop tasks from starting, and log an event for each."""
     limited = 1 if all(pause.resource for pause in pauses) else 2
     if queue.limited < limited:
         tx.write("limit_queue", queue=queue.queue, limited=limited)
@@ -238,7 +242,8 @@ def _relax(tx: Transaction, queue: int) -> None:
 def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits) -> Limits:
     """Get a queue's limits and current usage.
 
-    Resources are paginated. The first page starts with the usage of the whole queue and of each kind.
+    Usage is reported for the whole queue, for each task kind, and for each resource that tasks use. The
+    resources are paginated, and the rest is on the first page.
     """
     queue = _queue(tx, caller, request.queue)
     rules = Rules(tx, queue.queue)
@@ -284,10 +289,7 @@ def _used(tx: Transaction, rules: Rules, shared: SharedResources, row: LimitStat
 def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     queue = tasks.accessible_queue(tx, caller, name)
     if queue.workspace_id is not None:
-        raise Forbidden(
-            "limits and pauses are not supported for a queue that belongs to a workspace (a tenant that "
-            "uses lite claims)"
-        )
+        raise Forbidden("limits and pauses are not supported for a tenant's private (workspace) queue")
     return queue
 
 

@@ -3,8 +3,8 @@
 A ready task reserves each lock that it needs by storing a *lock request*. Tasks that come later in claim
 order cannot start if they would conflict with that lock.
 
-A request is active only while the requesting task is not paused, and some worker is claiming tasks of the
-same kind and effect class (allowed side effects). So a task that no worker accepts reserves nothing.
+A request only counts while the task has a chance to run: the task must not be paused, and some worker must be
+asking for tasks like it. Otherwise the task could block others forever.
 
 Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
 """
@@ -36,7 +36,7 @@ CLAIM_MARGIN_US: Final = 10 * SECOND_US
 
 
 class Requesting(Protocol):
-    """The fields of a task that identify its resources and lock requests."""
+    """The task fields that are needed to work out which resources a task uses or locks."""
 
     @property
     def task_id(self) -> str: ...
@@ -65,7 +65,10 @@ class _Lines(Struct, frozen=True):
 
 
 def rank(task: TaskRow) -> str:
-    """Return a string that sorts tasks by priority, age and id. SQL statements build the same string."""
+    """Return a task's sort key: a string that orders tasks by priority, age and id.
+
+    The format must match the sort keys that are built in SQL, because the two are compared.
+    """
     return f"{priority_rank(task.priority)}{task.created_at:020}{task.task_id}"
 
 
@@ -84,7 +87,10 @@ def in_parts(items: Sequence[object]) -> Iterable[str]:
 
 
 class Reservations:
-    """The active lock requests of one queue, loaded on demand within a transaction."""
+    """Tracks which resources are reserved for tasks that are waiting to lock them.
+
+    An instance covers one queue, and loads reservations on demand within one transaction.
+    """
 
     def __init__(self, tx: Transaction, queue: QueueRow, paused_kinds: Collection[str]) -> None:
         self._tx = tx
@@ -99,10 +105,10 @@ class Reservations:
         self._first: dict[str, str] = {}  # by marked resource
 
     def note_claim(self, lanes: Collection[int]) -> None:
-        """Record that a worker is claiming tasks from `lanes`.
+        """Record that a worker is asking for the types of task in `lanes`.
 
-        A lane holds a queue's tasks of one kind and effect class. A task that waits for a lock blocks later
-        tasks only while some worker is claiming from its lane.
+        A lane is a queue's tasks with the same kind and allowed side effects. Tasks can reserve locks only
+        while workers are asking for their lane, so that a task that nobody runs cannot block others.
         """
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
@@ -120,17 +126,21 @@ class Reservations:
             self._read(sorted(wanted - self._first.keys()))
 
     def first(self, mark: str, name: str) -> str:
-        """Return the claim-order position of the first task waiting for a conflicting lock on `name`.
+        """Return the sort key of the first task that is waiting to lock the resource `name`.
 
-        The conflict is with the access mode `mark`, such as shared or exclusive. Return `LAST`, which sorts
-        after every position, if no task conflicts. Call `read` with the same mode and name first.
+        Only locks that conflict with the access mode `mark` (shared or exclusive, for example) count. If
+        there are none, return `LAST`, which sorts after every key. The caller must already have passed
+        `(mark, name)` to `self.read`.
         """
         return (
             min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
         )
 
     def write(self) -> None:
-        """Save when workers last claimed from each lane, as recorded by `note_claim`."""
+        """Save the fact that workers are still asking for the tasks that hold reservations.
+
+        This keeps the reservations in force. They expire if no worker asks for those tasks.
+        """
         due = self._tx.now + CLAIM_RECORD_US
         for lane in self._requesting:
             if lane.lane in self._claimed and (lane.claimed_until or 0) <= due - CLAIM_REFRESH_US:
@@ -149,7 +159,10 @@ class Reservations:
 
 
 def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
-    """Add a lock request for each lock that these claimable tasks need. Save the tasks first."""
+    """Add `tasks` to the wait list of each exclusive lock that they need.
+
+    The tasks must be claimable and already saved in the database.
+    """
     requests = [(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]
     for part in in_parts(requests):
         tx.write("add_lock_requests", requests=part)
@@ -162,9 +175,9 @@ def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
 
 
 def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
-    """Cancel the pending lock requests of ready tasks that are about to end or be edited.
+    """Take `tasks` off the wait lists for exclusive locks, and unblock the tasks behind them.
 
-    Tasks that had to wait behind these requests can then be claimed again.
+    Call this before ending or editing ready tasks.
     """
     locked: dict[int, set[str]] = {}
     for task in tasks:
@@ -183,10 +196,10 @@ def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
 
 
 def recheck(tx: Transaction, queue: int) -> None:
-    """Make the next claim check all of the queue's tasks that are waiting for a lock.
+    """Mark the queue's tasks that wait for locks to be rechecked during the next claim.
 
-    Call this when a lock request may have become inactive. The tasks that it blocked may now be able to
-    start.
+    Call this when a task at the front of a wait list may have lost its reservation, for example because it
+    was paused. The tasks behind it may now be able to start.
     """
     tx.save_any("recheck_lines", [Moment(queue, tx.now)])
     tx.alarm(queue, tx.now)
@@ -194,10 +207,10 @@ def recheck(tx: Transaction, queue: int) -> None:
 
 
 def recheck_from(tx: Transaction, queue: int, other: int) -> None:
-    """Make `queue` recheck its tasks that wait for a lock, after a change in the queue `other`.
+    """Schedule a recheck of the tasks that wait for locks in `queue`, after a change in `other`.
 
-    Updating the resource rows of two queues in one transaction could deadlock on PostgreSQL. So this only
-    sets a timer that is due immediately, in a row that is specific to this pair of queues.
+    The recheck runs in a later transaction, because updating both queues in this one could deadlock on
+    PostgreSQL.
     """
     tx.write("note_lane_claimed", queue=queue, resource=f"{LANE}queue {other}", due=tx.now)
     tx.alarm(queue, tx.now)
@@ -213,7 +226,8 @@ def _locks(task: Requesting) -> list[tuple[str, str]]:
 def _conflicting(mark: str, name: str) -> tuple[str, ...]:
     """Return the lock requests that conflict with using resource `name` in access mode `mark`.
 
-    Every use of `db` conflicts with a request to lock `db` (`!db`). An exclusive lock on `db` also conflicts
-    with a request to lock one of its children (`/db`).
+    Each result is a resource name with a one-character prefix. Any use of `src` conflicts with `!src`, a
+    request to lock `src` itself. Locking `src` also conflicts with `/src`, a request to lock something under
+    it, such as `src/api`.
     """
     return (ALONE + name, INSIDE + name) if mark == ALONE else (ALONE + name,)

@@ -4,8 +4,8 @@ Each name starts with a *mark*, one character that gives the task's access mode:
 
 - `+db`: the task shares `db` with other tasks.
 - `!db`: the task needs an exclusive lock on `db`.
-- `/path:src`: the task uses something inside `path:src`, such as `path:src/api`. This entry lets a lock on
-  `path:src` block the task.
+- `/src`: the mark `/` means that the task uses something under `src`, such as `src/api`. This entry lets a
+  lock on `src` block the task.
 """
 
 from __future__ import annotations
@@ -51,14 +51,15 @@ def marked(uses: str) -> tuple[tuple[str, str], ...]:
 
 
 def has_lock(uses: str | None) -> bool:
-    """Return True if a `uses` column contains an exclusive lock."""
+    """Return True if a task needs exclusive access to any resource, given its `uses` column."""
     return uses is not None and uses.startswith('["' + ALONE)  # that mark sorts first
 
 
 def named(uses: str | None, mark: str) -> list[str]:
-    """Return the names of the resources that a `uses` column lists with the access mode `mark`.
+    """Return the names of a task's resources that have the access mode `mark`.
 
-    For example, `TOGETHER` selects the resources that the task shares, and `ALONE` those that it locks.
+    `uses` is the task's encoded resource list. Pass `TOGETHER` to get the resources that the task shares, or
+    `ALONE` to get those that it locks.
     """
     return [] if uses is None else [name for name_mark, name in marked(uses) if name_mark == mark]
 

@@ -7,7 +7,11 @@ from tessera.queue.rows import ReadyRow
 
 
 class GroupedRow(ReadyRow, frozen=True):
-    """The next task to claim among those that use resources, with its resources' current usage."""
+    """A candidate task for a claim, with the current usage of the resources that it needs.
+
+    Tasks that need resources (such as `account:acme`) are stored in groups. `task_group` is this task's
+    group.
+    """
 
     task_group: int
     is_second: int  # 1 if a task without resources comes first
@@ -15,9 +19,9 @@ class GroupedRow(ReadyRow, frozen=True):
 
 
 class GroupRow(Row, frozen=True):
-    """A task group: similar tasks, whose limits and locks can be checked all at once.
+    """A task group: tasks that the same limits and locks apply to, and so are checked together.
 
-    The tasks have the same queue, kind, effect class (allowed side effects), priority and resources.
+    The tasks have the same queue, kind, priority, resources and allowed side effects.
     """
 
     task_group: int
@@ -29,7 +33,7 @@ class GroupRow(Row, frozen=True):
 
 
 class WaitingGroup(GroupRow, frozen=True):
-    """A group of similar tasks, at least one of which is ready and waiting to be claimed."""
+    """A task group (tasks with the same priority and requirements) that has a ready task."""
 
     since: int  # when its first task became ready
 
@@ -37,8 +41,8 @@ class WaitingGroup(GroupRow, frozen=True):
 class NamedRank(Row, frozen=True):
     """The rank (position in claim order) of the first task that is waiting for a resource.
 
-    `name` is the resource, with an access mode if the query distinguishes shared from exclusive use. `rank`
-    is None if no task is waiting.
+    `name` identifies the wait list: a resource name, possibly combined with an access mode. `rank` is None if
+    no task is waiting.
     """
 
     name: str
@@ -46,7 +50,10 @@ class NamedRank(Row, frozen=True):
 
 
 class LaneRow(Row, frozen=True):
-    """A lane: a queue's tasks of one kind and one effect class (allowed side effects)."""
+    """A lane: the tasks in a queue that have the same kind and allowed side effects.
+
+    Workers filter tasks by these two properties, so a worker accepts either a whole lane or none of it.
+    """
 
     lane: int
     kind: str
@@ -56,9 +63,9 @@ class LaneRow(Row, frozen=True):
 
 
 class LimitStateRow(Row, frozen=True, array_like=True):
-    """The current usage and pause of a resource, a task kind or a whole queue.
+    """The counters and pause state that enforce a limit on a queue, a task kind or a resource.
 
-    `resource` is empty in the row of a task kind or a queue.
+    `resource` is a name such as `account:acme`. It is empty in the row of a task kind or a queue.
     """
 
     queue: int
@@ -93,7 +100,10 @@ class SharedLimitRow(Row, frozen=True):
 
 
 class TurnsRow(Row, frozen=True):
-    """The queues that wait for a shared resource. `waiting` is a JSON array of `Turn`."""
+    """The queues that are waiting for a resource with a cross-queue limit.
+
+    `waiting` is a JSON array with one entry per queue, longest wait first.
+    """
 
     resource: str
     waiting: str

@@ -79,9 +79,9 @@ class Rules:
         self._text: str = tx.one("limits_of", queue=queue).value
 
     def of(self, kind: str, resource: str) -> Rule:
-        """Return the limit on a task kind or a resource.
+        """Return this queue's limit for a task kind, or for a resource such as `account:acme`.
 
-        If both arguments are empty, return the limit on the whole queue.
+        Pass an empty string for the other argument. If both are empty, return the queue's overall limit.
         """
         return _rule(self._text, kind, resource)
 

@@ -35,9 +35,9 @@ def define_shared_limit(
 ) -> SharedLimit:
     """Make a resource's concurrency limit, rate limit and pauses apply across all queues.
 
-    If `at_once` and `per_minute` are both omitted, only pauses apply across queues. Existing leases continue,
-    and count towards the limit. Each queue's own limits apply as well. Repeating a definition changes
-    nothing.
+    You can omit both `at_once` and `per_minute`. The only effect is then that pausing the resource in one
+    queue pauses it in all queues. Existing leases continue, and count towards the limit. Each queue's own
+    limits apply as well. Repeating a definition changes nothing.
     """
     _require_admin_of_all_queues(caller)
     row = SharedLimitRow(request.resource, request.at_once, request.per_minute)
@@ -75,9 +75,10 @@ def remove_shared_limit(
 def shared_limits(
     tx: Transaction, runtime: Runtime, caller: Caller, request: AskSharedLimits
 ) -> SharedLimits:
-    """Get the limits that apply across all queues, and the total usage of their resources.
+    """Get the limits that apply across all queues, and the usage of each limited resource.
 
-    Resources are paginated. Any key can ask which limit applies to one `resource`.
+    The full list is paginated, and needs an admin key that covers all queues. Looking up the limit for a
+    single `resource` does not need an admin key.
     """
     if request.resource is not None:
         rule = SharedRules(tx).of(request.resource) if grants.sees_workspace(caller, None) else None
@@ -96,7 +97,7 @@ def shared_limits(
 
 
 def matching_limits(tx: Transaction, queue: int) -> list[SharedLimit]:
-    """Return the shared limits that match a resource which the queue has used."""
+    """Return the cross-queue limits that affect `queue`, judging by the resources it has used."""
     return [shown(row) for row in tx.all("shared_limits_of_queue", queue=queue, last=chr(sys.maxunicode))]
 
 
@@ -119,9 +120,9 @@ def _used(name: str, usage: SharedUsage, now: int) -> InUse:
 
 
 def _affected_queues(tx: Transaction) -> list[int]:
-    """Return the queues that have limits or use resources.
+    """Lock the cross-queue limits, then return the queues that have limits or use resources.
 
-    First take the shared-limits lock, which waits for running claims to finish.
+    Taking the lock waits for running claims to finish.
     """
     shared_usage.lock(tx)
     return [queue.queue for queue in tx.all("all_queues") if queue.limited]

@@ -1,11 +1,10 @@
 """Track the resources whose limits apply across all queues, and share them fairly between queues.
 
-When such a resource is at its limit, the queues that need it wait in line. A `Turn` is one queue's place in
-that line.
+When such a resource is at its limit, the queues that need it go on a wait list and take turns.
 
 A shared resource has no counters of its own. Its usage is the sum of its rows in `limit_states`, one for each
-queue. Pausing it in one queue pauses it in all. Only claims increase the usage, so only claims need to run
-one at a time (see `lock`).
+queue. Pausing it in one queue pauses it in all. Claims take a database lock and run one at a time, so that
+two of them cannot both take the last free slot.
 
 Why: docs/decisions/limits.md#a-shared-limit-adds-up-the-queues-counters
 """
@@ -33,7 +32,10 @@ _ASKED_REFRESH_US: Final = 30 * SECOND_US  # a more recent `asked_at` is not rew
 
 
 class Turn(Struct, frozen=True, array_like=True, order=True):
-    """A queue's place in the line for a resource that all queues share. Earlier places sort first."""
+    """An entry in the wait list of a resource that several queues compete for.
+
+    There is one entry per waiting queue. The longest wait sorts first.
+    """
 
     since: int
     queue: int
@@ -67,10 +69,10 @@ class SharedUsage:
         return copy(self)  # `start` replaces the attributes that it changes
 
     def update(self, row: LimitStateRow) -> None:
-        """Update the total lease count from `row`, a fresher read of the usage in one queue.
+        """Correct the total number of leases, using a newer `row` for one of the queues.
 
-        On PostgreSQL, a lease can end between the two reads. If that lease still counted, tasks would be
-        marked as blocked until it ends, and nothing would ever unblock them.
+        On PostgreSQL, a lease may have ended since this object was loaded. With the old total, tasks would be
+        left waiting for a lease that has already ended.
         """
         if (old := self.rows.get(row.queue)) is not None:
             self.leased += row.leased + row.alone - old.leased - old.alone
@@ -87,8 +89,9 @@ class SharedUsage:
     def opens_at(self, queue: int, mark: str, now: int) -> int:
         """Return the earliest time at which `queue` can start another task that uses the resource.
 
-        `mark` is the task's access mode, such as shared or exclusive. Return 0 if the task may start now.
-        Return `NEVER_US` if a lease must end first, or if other queues are ahead in line.
+        `mark` says whether the task needs shared or exclusive access. Return 0 if the task may start now.
+        Return `NEVER_US` if the time is unknown, because a lease must end first or it is another queue's
+        turn.
         """
         if mark == USED_INSIDE:
             return 0
@@ -104,24 +107,24 @@ class SharedUsage:
         return NEVER_US if ahead >= self._free_slots(now) else 0
 
     def start(self, queue: int, now: int) -> None:
-        """Count one more task as started in `queue`, and remove `queue` from the waiting line."""
+        """Count a task in `queue` as started, and take `queue` off this resource's wait list."""
         self.leased += 1
         self.started_in += (queue,)
         self._starts = [*self._starts, (now, 1)]
         self.turns = [turn for turn in self.turns if turn.queue != queue]
 
     def wait(self, queue: int, since: int, now: int) -> None:
-        """Put `queue` in the line for this resource, as if it had been waiting since `since`."""
+        """Add `queue` to this resource's wait list, as if it had been waiting since `since`."""
         turn = next((turn for turn in self.turns if turn.queue == queue), Turn(since, queue, now))
         asked_at = turn.asked_at if now < turn.asked_at + _ASKED_REFRESH_US else now
         others = (other for other in self.turns if other.queue != queue)
         self.turns = sorted([*others, Turn(since, queue, asked_at, turn.ends_at)])
 
     def timed_turns(self, now: int) -> list[Turn]:
-        """Return the line of waiting queues to store, with deadlines for the queues at the front.
+        """Return this resource's wait list, with a deadline for each queue whose turn has come.
 
-        When the resource has spare capacity for a queue, that queue gets `SHARED_TURN_SECONDS` to start a
-        task before it loses its place.
+        Once a slot is free for a queue, the queue has `SHARED_TURN_SECONDS` to start a task, or it loses its
+        turn.
         """
         free, ends_at = self._free_slots(now), now + SHARED_TURN_SECONDS * SECOND_US
         return [
@@ -139,16 +142,16 @@ class SharedUsage:
 
 
 class SharedResources:
-    """One transaction's cache of the usage of resources whose limits apply across all queues."""
+    """A per-transaction cache of how much of each cross-queue limit is in use."""
 
     def __init__(
         self, tx: Transaction, require_current: Callable[[Transaction, QueueRow], None] | None = None
     ) -> None:
         """Create an empty cache.
 
-        To claim tasks, pass `require_current`, which raises `Overdue` if a queue has an expired lease.
-        Read-only operations omit it. The order in which queues wait for a resource is then ignored, because
-        it changes within seconds.
+        When claiming tasks, pass `require_current`, a function that raises `Overdue` if a queue has an
+        expired lease. Omit it for read-only use: the usage is then reported without regard to which queue's
+        turn it is.
         """
         self._tx = tx
         self._require_current = require_current
@@ -177,14 +180,14 @@ class SharedResources:
                 self._require_current(tx, tx.one("queue_numbered", queue=queue))
 
     def wait(self, queue: int, blocking: Iterable[str], needed: Iterable[str]) -> None:
-        """Put `queue` in the waiting line of each resource in `blocking`.
+        """Add `queue` to the wait list of each resource in `blocking`.
 
-        `needed` lists all resources of the blocked task. The queue joins each line with the earliest waiting
-        time that it already has for any of them. This keeps the lines in the same order, so two queues cannot
-        wait for each other.
+        `needed` lists all the resources that the blocked task needs. If `queue` already waits for any of
+        them, its earliest timestamp is reused. Otherwise two queues could each be first on one list and wait
+        for each other.
 
-        Resources on which the queue has just started a task are skipped, because its workers may now be too
-        busy to use another slot.
+        A queue that has just started a task on a resource does not join that resource's list, because its
+        workers may all be busy now.
         """
         turns = [turn for name in needed if name in self.usages for turn in self.usages[name].turns]
         last = max([self._tx.now, *(turn.since + 1 for turn in turns)])
@@ -194,15 +197,15 @@ class SharedResources:
                 self.usages[name].wait(queue, since, self._tx.now)
 
     def last_asked_at(self, queue: int) -> int:
-        """Return when a claim in `queue` last had to wait for a shared resource, or 0 if none waits.
+        """Return the last time that a claim in `queue` was blocked by a cross-queue limit.
 
-        Only the resources loaded by `read` are considered.
+        Return 0 if `queue` is not waiting for any of the resources loaded so far.
         """
         turns = (turn for name in self._stored for turn in self._turns(name))
         return max((turn.asked_at for turn in turns if turn.queue == queue), default=0)
 
     def write(self) -> None:
-        """Save each resource's line of waiting queues, if the line has changed."""
+        """Save the wait lists that have changed. They record which queues wait for each resource."""
         for name, usage in self.usages.items():
             waiting = msgspec.json.encode(usage.timed_turns(self._tx.now)).decode()
             if usage.turns and waiting != self._stored.get(name):
@@ -228,9 +231,10 @@ def lock(tx: Transaction) -> None:
 
 
 def wake_waiting_queues(tx: Transaction, names: Sequence[str]) -> None:
-    """Notify the queues that are waiting for the resources in `names` that capacity was freed.
+    """Wake the workers of every queue that is waiting for one of the resources in `names`.
 
-    Cloudflare D1 cannot read after a write, so there the waiting workers notice at their next poll.
+    Call this after freeing the resources. On Cloudflare D1, nobody is woken, and the workers find out at
+    their next poll.
     """
     tx.follow_up(partial(_wake, tx, names), exclusive=False)
 

@@ -26,10 +26,10 @@ ACTIVITY: Final = frozenset(
 
 
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return the time since which a queue has had a claimable task but no worker heartbeat.
+    """Return the time at which a queue began to look idle, or None if no task is claimable.
 
-    Return None if no task is claimable. The queue counts as stalled if this time is long enough ago and there
-    is no recent `ACTIVITY` event, such as a claim.
+    A queue looks idle while it has a claimable task and no worker sends a heartbeat. Before reporting a
+    stall, the caller must also check for other recent activity, such as claims.
     """
     since = _claimable_since(tx, queue, health)
     return None if since is None else max(since, _last_heartbeat(tx, queue, health))

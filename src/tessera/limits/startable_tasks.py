@@ -1,13 +1,11 @@
 """Find the tasks that may start now in a queue that has limits or locks.
 
-Tasks that use resources are read in *task groups*: sets of similar tasks that need the same resources (see
-`task_groups.py`). A blocked group is *closed*, which means that claims skip it. It is *reopened* when it may
-be able to start again.
+Tasks with the same priority and requirements form a *task group*, and are checked together. When a group is
+blocked, it is *closed*, so that claims skip it. It is *reopened* when it may be able to start again.
 
-A closed group's `held` column says what the group is waiting for. The value is usually a resource name, such
-as `db`. Where order matters, as it does for locks, the group joins a *waiting list* that is kept in claim
-order. A list is named after the resource and the access mode, joined by `*`: groups in `db*!` wait for an
-exclusive lock (`!`) on `db`.
+A closed group is on a wait list, which is named in the group's `held` column. Usually the list is named after
+a resource, such as `db`. Lists that involve locks are served in order, and their names add the access mode:
+`db*!` is the list for exclusive (`!`) access to `db`.
 
 Why: docs/decisions/limits.md
 """
@@ -47,9 +45,9 @@ class GroupUpdate(Struct, frozen=True):
     """The changes that a claim makes to a task group (similar tasks that need the same resources).
 
     Attributes:
-        turn: The time at which the claim took a task from the group, which sets the round-robin order of
-            groups. None if the claim took no task.
-        held: The `Hold.key` of the resource that now blocks the group. None if the group is not blocked.
+        turn: The current time if a task was claimed from the group, otherwise None. Groups are served
+            round-robin, oldest `turn` first.
+        held: The name of the wait list that the group joins, such as `db`. None if the group is not blocked.
     """
 
     task_group: int
@@ -65,7 +63,7 @@ class Start(Struct, frozen=True):
     uses: Sequence[Used] = ()
 
     def write(self, tx: Transaction) -> None:
-        """Save the usage updates."""
+        """Save the fact that the task has started using its resources."""
         if self.group is not None:
             tx.save("mark_group", self.group)
         for use in self.uses:
@@ -77,9 +75,9 @@ class Start(Struct, frozen=True):
 def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | None:
     """Find the next task to start, using as few queries as possible.
 
-    Use this fast path only if all of the queue's limits are on resources, and none is shared with other
-    queues. Return None if the caller must run the full search, either because the task found is blocked or
-    because another task may come before it.
+    This is a fast path that checks only the queue's own resource limits. Do not use it if the queue has a
+    queue-wide, per-kind or cross-queue limit. Return None if the fast path cannot decide, in which case the
+    caller must run the full search.
     """
     kinds, effects = filters
     lanes = tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
@@ -117,16 +115,17 @@ def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
 
 
 class Scan(Struct, frozen=True):
-    """The result of one search for tasks that may start.
+    """The candidate tasks that one search of a queue found, and how far the search got.
 
-    The search reads task groups: sets of similar tasks that need the same resources.
+    Tasks that need the same resources are stored in groups. A search reads the first few tasks of the first
+    few groups.
 
     Attributes:
         tasks: The tasks found, in claim order.
-        depth: The maximum number of groups that the search could return.
-        whole: True if the search saw every group.
-        cut: The last task read from each group that may have more tasks.
-        floor: The highest priority that an unread task can have, not counting the groups in `cut`.
+        depth: The maximum number of groups to read.
+        whole: True if the search reached every group.
+        cut: For each group that was only partly read, the last task that was read.
+        floor: The highest priority that a task can have in the groups that were not reached.
     """
 
     tasks: list[TaskRow]
@@ -137,14 +136,13 @@ class Scan(Struct, frozen=True):
 
 
 class Reopening(Struct, frozen=True):
-    """A planned update that marks groups of blocked tasks as worth checking again.
+    """A pending update that takes tasks off a wait list, so that claims consider them again.
 
     Attributes:
-        key: The `Hold.key` of the resource that the groups were waiting for.
-        rank: If the groups wait in order, only those up to this position in claim order are marked.
-        lanes: A JSON array that restricts the update to some lanes (a queue's tasks of one kind and effect
-            class), or None for all.
-        limit: The maximum number of groups to mark.
+        key: The name of the wait list, such as `db`.
+        rank: For an ordered wait list, the sort key of the last task to unblock.
+        lanes: A JSON array of lane ids, to unblock only certain types of task. None for all types.
+        limit: The maximum number of task groups to unblock.
     """
 
     queue: int
@@ -154,17 +152,17 @@ class Reopening(Struct, frozen=True):
     limit: int = GROUPS_RECHECKED
 
     def write(self, tx: Transaction) -> None:
-        """Clear the groups' blocked status, so that claims consider their tasks again."""
+        """Take the selected tasks off their wait list, so that claims consider them again."""
         tx.save_any("reopen_line" if "*" in self.key else "reopen_held", [self])
 
 
 class Closing(Struct, frozen=True):
-    """A planned update that marks groups of tasks as blocked, so that claims skip them.
+    """A pending update that puts blocked tasks on a wait list, so that claims skip them.
 
     Attributes:
-        key: The `Hold.key` of the resource that the groups will wait for.
-        needle: Mark only groups whose `uses` column contains this text.
-        after: Mark only groups that come later than this position in claim order.
+        key: The name of the wait list, such as `db`.
+        needle: The text to look for in each task's encoded resource list. Only matching tasks are affected.
+        after: A sort key. Only tasks that sort after it are affected.
     """
 
     queue: int
@@ -198,9 +196,8 @@ class StartableTasks:
     def first(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
         """Return up to `limit` tasks that can all start together. Leave out the tasks in `taken`.
 
-        Several claims in one transaction reuse one search if they have the same `filters`. `limit` is the
-        number of tasks for this claim. `wanted` is the total for all of those claims, and sets the size of
-        the search.
+        When several claims in a transaction have the same `filters`, the database is searched once for all of
+        them. Set `wanted` to the total number of tasks that those claims ask for.
         """
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
@@ -224,7 +221,8 @@ class StartableTasks:
     def admits(self, task: TaskRow) -> bool:
         """Return True if the limits still allow `task` to start.
 
-        A task that was found earlier can become blocked when the same claim takes tasks from other queues.
+        One claim can take tasks from several queues. A task from another queue may have used up a cross-queue
+        limit since `task` was found.
         """
         return self._may_start(task, {})
 
@@ -245,7 +243,7 @@ class StartableTasks:
         return min((at for at in instants if 0 < at < NEVER_US), default=None)
 
     def waits_for_leases(self) -> bool:
-        """Return True if a ready task may be blocked until some running task's lease ends."""
+        """Return True if tasks may be waiting for a running task to free a slot or a lock."""
         capacity = self._capacity
         if any(
             capacity.opens_at([(TOGETHER, target)]) == NEVER_US for target in capacity.usages if not target[1]
@@ -257,7 +255,7 @@ class StartableTasks:
         return self._tx.one("held_back", queue=self._queue.queue, limit=1).value > 0
 
     def passed_over(self) -> bool:
-        """Return True if the search skipped task groups because another transaction has locked their rows."""
+        """Return True if this search missed tasks because another transaction had locked their rows."""
         seen, skip = json_text(sorted(self._groups)), self._capacity.skip()
         return any(
             self._tx.one("groups_passed_over", lanes=lanes, seen=seen, skip=skip).value
@@ -265,9 +263,9 @@ class StartableTasks:
         )
 
     def write(self) -> None:
-        """Save the new usage of the queue's limits, and record which groups of tasks are blocked.
+        """Save the updated usage counters, and record which tasks are blocked.
 
-        Later claims skip the blocked groups. Groups that were waiting for a resource are unblocked if the
+        Later claims skip the blocked tasks. Tasks that were waiting for a resource are unblocked if the
         resource has spare capacity.
         """
         tx, capacity = self._tx, self._capacity
@@ -293,10 +291,9 @@ class StartableTasks:
         capacity.reservations.write()
 
     def _close(self) -> None:
-        """Save the new status of each group of similar tasks that this transaction has read.
+        """Mark the empty and blocked task groups that this search saw, so that later claims skip them.
 
-        A group from which a task was claimed moves to the end of the round-robin order. Empty and blocked
-        groups are marked, so that later claims skip them.
+        Also move each group that supplied a task to the back of the order, so that groups take turns.
         """
         marks, lined_up = [], []
         for number, group in sorted(self._groups.items()):
@@ -317,10 +314,10 @@ class StartableTasks:
             self._tx.save_any("line_up_group", lined_up)
 
     def _next_held(self) -> Iterator[Reopening]:
-        """Yield updates that unblock the next groups of tasks waiting for each available resource.
+        """Yield updates that unblock tasks waiting for resources that now have spare capacity.
 
-        Only resources with `usage.more` set are checked: this flag means that tasks may still be waiting. The
-        flag is cleared if there is nothing to unblock, unless the resource is in use by other queues.
+        Also clear a resource's `more` flag ("tasks may still be waiting") if there is nothing to unblock. The
+        flag stays set while this queue waits for other queues to free the resource.
         """
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
@@ -330,10 +327,10 @@ class StartableTasks:
                 yield from admitted
 
     def _watch_shared(self, filters: Filters) -> None:
-        """Load the cross-queue resources for which tasks that match `filters` are waiting.
+        """Load the usage of the cross-queue resources that this queue's tasks are waiting for.
 
-        When another queue frees such a resource, nothing unblocks the tasks in this queue. So every claim
-        must check whether the resource has become available.
+        Only tasks that match `filters` count. Freeing a resource unblocks tasks in the same queue only, so
+        each claim must check whether another queue has freed one.
         """
         tx, capacity, queue = self._tx, self._capacity, self._queue.queue
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -356,9 +353,9 @@ class StartableTasks:
         self._watched[lanes] = usages, self._held(usages, lanes)
 
     def _next_watched(self) -> Iterator[Reopening]:
-        """Yield updates that unblock tasks waiting for cross-queue resources that are now available.
+        """Yield updates that unblock tasks after another queue has freed a resource that they need.
 
-        This covers the resources loaded by `_watch_shared`, except those that the search itself has read.
+        Resources in `self._capacity` are left out, because `_next_held` handles those.
         """
         for lanes, (usages, first) in self._watched.items():
             for name, usage in usages.items():
@@ -366,10 +363,10 @@ class StartableTasks:
                     yield from self._admitted(name, usage, first, lanes)
 
     def _shared_waits(self) -> Iterator[tuple[list[str], list[str]]]:
-        """Yield a `(blocking, needed)` pair of resource names for each group of blocked tasks.
+        """Yield `(blocking, needed)` for each blocked task group, to update cross-queue wait lists.
 
-        `needed` lists the resources that the tasks use. `blocking` lists the ones that are unavailable only
-        because of other queues, and may be empty.
+        `needed` names all the resources that the group's tasks use. `blocking` names the resources that other
+        queues are keeping from them, and may be empty.
         """
         if not self._shared.usages:
             return
@@ -387,9 +384,8 @@ class StartableTasks:
     def _scan(self, filters: Filters, depth: int, needed: int) -> Scan:
         """Read the next tasks that a claim could take.
 
-        Tasks that use resources are stored in groups of similar tasks. `depth` limits both the number of
-        groups and the number of ungrouped tasks to read. `needed` limits the number of tasks to read from
-        each group.
+        Read up to `depth` tasks that use no resources. Also read up to `depth` task groups (tasks that need
+        the same resources), with up to `needed` tasks from each.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -419,11 +415,14 @@ class StartableTasks:
         return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
 
     def _group_number(self, task: TaskRow) -> int:
-        """Return the id of the group of tasks with the same lane, priority and resources as `task`."""
+        """Return the id of the task group that `task` belongs to. The group must already be loaded."""
         return self._group_of[task.lane, task.priority, task.uses or ""]
 
     def _free_groups(self, lanes: str, wanted: int) -> list[GroupRow]:
-        """Return up to `wanted` groups of similar tasks whose next task may start, in claim order."""
+        """Return up to `wanted` task groups whose next task may start, in claim order.
+
+        `lanes` is a JSON array of lane ids, which selects the types of task to search.
+        """
         capacity, limit = self._capacity, wanted
         while True:
             groups: list[GroupRow] = self._tx.all(
@@ -440,10 +439,9 @@ class StartableTasks:
             limit *= 4
 
     def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
-        """Drop the task groups that need a busy resource, and return the rest.
+        """Lock the usage rows of the resources that `groups` need, and return the usable groups.
 
-        A resource is busy if another transaction has locked its usage row. This method loads and locks the
-        rows of all other resources that the groups need.
+        A group is left out if another transaction has already locked one of its rows.
         """
         usages, queue = self._capacity.usages, self._queue.queue
         names = self._capacity.read(groups)
@@ -464,9 +462,10 @@ class StartableTasks:
         ]
 
     def _held(self, usages: dict[str, Usage], lanes: str | None) -> dict[str, str]:
-        """Find the first blocked task that waits for each resource in `usages` with spare capacity.
+        """Return the sort key of the first task on each wait list that can now advance.
 
-        Return a map from what the task waits for (a `Hold.key`, such as `db`) to its position in claim order.
+        A wait list can advance if its resource in `usages` has spare capacity. The result is keyed by the
+        list's name, such as `db`.
         """
         holds = {hold.key: hold for name, usage in usages.items() for hold in self._lifted_holds(name, usage)}
         if not holds:
@@ -479,9 +478,9 @@ class StartableTasks:
         return first
 
     def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Yield a `Hold` (a reason for waiting) for each access mode in which `name` is now available.
+        """Yield a `Hold` for each wait list of the resource `name` that can now advance.
 
-        The caller uses `Hold.key` to look up the tasks that were blocked for that reason.
+        A resource has separate wait lists for shared and exclusive access. `Hold.key` is the list's name.
         """
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
@@ -493,9 +492,9 @@ class StartableTasks:
     def _admitted(
         self, name: str, usage: Usage, first: dict[str, str], lanes: str | None
     ) -> Iterator[Reopening]:
-        """Yield the updates that unblock the groups of tasks waiting for the resource `name`.
+        """Yield the updates that unblock tasks waiting for the resource `name`.
 
-        A group stays blocked if the resource is still unavailable, or if an earlier task has reserved it.
+        Tasks stay blocked if the resource is still unavailable, or if an earlier task is waiting to lock it.
         """
         for hold in self._lifted_holds(name, usage):
             if hold.key in first:
@@ -511,8 +510,8 @@ class StartableTasks:
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
         """Return `(lanes, are_all)`: a JSON array of the lanes to search, and whether that is all of them.
 
-        A lane holds a queue's tasks of one kind and effect class. A lane is excluded if it does not match
-        `filters`, or if its task kind is paused or at its limit.
+        A lane holds a queue's tasks with the same kind and allowed side effects. A lane is excluded if it
+        does not match `filters`, or if its task kind is paused or at its limit.
         """
         lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
         if not blocked:
@@ -522,7 +521,7 @@ class StartableTasks:
         return json_text(sorted(numbers - {*msgspec.json.decode(without, type=list[int])})), False
 
     def _fitting(self, scan: Scan, limit: int, taken: set[int]) -> tuple[list[TaskRow], bool]:
-        """Pick up to `limit` tasks from `scan` that can all start together.
+        """Pick up to `limit` of the candidates in `scan` that together stay within the queue's limits.
 
         Return `(tasks, complete)`. `complete` is False if reading more of the queue might find more tasks.
         """
@@ -547,10 +546,10 @@ class StartableTasks:
         return task.uses is None or reservations.rank(task) <= self._capacity.last_admitted(task.uses)
 
     def _targets(self, task: TaskRow) -> list[tuple[str, Target]]:
-        """List everything whose limits can block a task: the queue, the task's kind and the task's resources.
+        """List what a task counts against: its queue, its kind and each of its resources.
 
-        Each entry is an (access mode, key in `Capacity.usages`) pair, such as `("!", ("", "db"))` for an
-        exclusive lock on `db`.
+        Each entry has the form `(access mode, (kind, resource))`, with an empty string for a part that does
+        not apply.
         """
         own = [(TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages]
         return own + used_by(task.uses or "[]")
@@ -572,11 +571,11 @@ class StartableTasks:
         return [task for _, task in sorted(ordered, key=lambda pair: pair[0])]
 
     def _reopen_more(self, filters: Filters, above: int) -> None:
-        """Restart the claim if it skipped tasks that are marked as blocked but can now start.
+        """Abort the claim if it skipped tasks that are marked as blocked but could now start.
 
-        Only tasks with a priority higher than `above` count. The restart raises `Overdue`, which makes the
-        engine unblock a batch of task groups and run the claim again. The batch size doubles each time, so
-        few restarts are needed.
+        Only tasks with a priority higher than `above` count. This raises `Overdue`, and the engine then
+        unblocks a batch of those tasks and retries the claim. The batch size doubles each time, so few
+        retries are needed.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -617,9 +616,9 @@ def _merged(ungrouped: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
 
 
 def _add_usage_rows(queue: int, names: list[str], tx: Transaction, runtime: Runtime) -> int:
-    """Create the missing usage rows for the named resources.
+    """Create the missing rows that count how many tasks in `queue` use each resource in `names`.
 
-    A resource's row can be missing after a task was moved here from another queue.
+    A row can be missing after a task has moved from one queue to another.
     """
     runtime.reach("settle.read")
     tx.save_any("add_limit_state", [Known(queue, name) for name in names])

@@ -1,6 +1,6 @@
-"""Maintain task groups: sets of similar tasks, whose limits a claim can check all at once.
+"""Group tasks by their requirements, so that limits are checked once per group, not once per task.
 
-The tasks of a group have the same queue, kind, effect class (allowed side effects), priority and resources.
+The tasks of a group have the same queue, kind, priority, resources and allowed side effects.
 
 A group is either open or closed. A claim reads only open groups, and closes a group whose tasks cannot start.
 Any change that may unblock a group must reopen the group: call `ready` when a task becomes claimable, and
@@ -24,10 +24,7 @@ from tessera.storage.port import Transaction
 
 
 class ReadyTask(reservations.Requesting, Protocol):
-    """The fields by which similar tasks are grouped, so that their limits are checked together.
-
-    The task may be new or already stored.
-    """
+    """A task, new or stored, with the fields that determine which task group it belongs to."""
 
     @property
     def kind(self) -> str: ...
@@ -40,7 +37,10 @@ class ReadyTask(reservations.Requesting, Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """Parameters for the SQL statement that marks a group of similar tasks as having a ready task."""
+    """Parameters for the SQL statement that makes a task group visible to claims.
+
+    A task group is the set of tasks with the same queue, kind, effect, priority and resources.
+    """
 
     queue: int
     kind: str
@@ -51,7 +51,7 @@ class Opened(Struct, frozen=True):
 
 
 class Known(Struct, frozen=True, order=True):
-    """Identifies the row that stores the usage of a resource, a task kind or a whole queue."""
+    """The key of a row in `limit_states`, which holds the counters that enforce one limit."""
 
     queue: int
     resource: str
@@ -59,10 +59,10 @@ class Known(Struct, frozen=True, order=True):
 
 
 class Freed(Struct, frozen=True):
-    """How much of a resource was freed when leases ended.
+    """Parameters for the SQL statements that free a resource when leases end.
 
-    The counts are subtracted from the resource's usage. Then up to `limit` groups of tasks that were waiting
-    for the resource are unblocked.
+    `leased`, `alone` and `inside` count the ended leases that shared the resource, locked it, or used
+    something under it. `limit` caps how many groups of waiting tasks are unblocked.
     """
 
     queue: int
@@ -74,11 +74,10 @@ class Freed(Struct, frozen=True):
 
 
 def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
-    """Find the queues that do not yet enforce the resource limits or locks that `new` tasks need.
+    """Find the queues in which limit checks must be turned on before the `new` tasks can run.
 
-    A queue's `limited` column is 0 if claims can skip all such checks. It must be at least 1 if tasks use
-    resources, and `LOCKING` if tasks take locks. Return a (queue, required value) pair for each queue whose
-    value is too low.
+    For speed, a queue skips these checks until it needs them. Return (queue, level) pairs. The level is
+    `LOCKING` if a task needs an exclusive lock, and otherwise 1.
     """
     needed: dict[int, int] = {}
     for task in new:
@@ -93,16 +92,17 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
 
 
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
-    """Turn on the enforcement of resource limits or locks in the given queues.
+    """Turn on limit checks in the given queues.
 
-    `queues` holds (queue, new value of its `limited` column) pairs.
+    `queues` holds (queue, level) pairs. Level 1 checks resource limits, and `LOCKING` also checks exclusive
+    locks.
     """
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)
 
 
 def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
-    """Create the database rows that count the use of each resource named by the `new` tasks."""
+    """Create a usage counter for each resource (such as `account:acme`) that the `new` tasks use."""
     used = {
         Known(task.queue, name)
         for task in new
@@ -114,10 +114,10 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 
 
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
-    """Tell later claims that these tasks are ready, and reserve the locks that the tasks need.
+    """Make newly ready tasks visible to claims, and add them to the wait lists of their locks.
 
     Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
-    claimable task changes. Tasks that use no resources are ignored.
+    claimable task changes. Tasks that use no resources need none of this, and are ignored.
     """
     opened: dict[tuple[object, ...], Opened] = {}
     for task in tasks:

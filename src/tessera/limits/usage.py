@@ -43,19 +43,19 @@ class Usage:
         return other
 
     def opens_at(self, mark: str, now: int) -> int:
-        """Return the earliest time at which another task can start on this queue, kind or resource.
+        """Return the earliest time at which this limit lets another task start.
 
-        `mark` says how the task would use the resource, such as shared or locked. Return 0 if the task may
-        start now, or `NEVER_US` if a lease must end first.
+        `mark` says whether the task needs shared or exclusive access. Return 0 if the task may start now, or
+        `NEVER_US` if a lease must end first.
         """
         at = self._opens_in_queue_at(mark, now)
         return at if at or self.shared is None else self.shared.opens_at(self.row.queue, mark, now)
 
     def waits_for_other_queues(self, mark: str, now: int) -> bool:
-        """Return True if this queue must wait for other queues before it can use the resource.
+        """Return True if a task is blocked only because other queues compete for this resource.
 
-        That is the case when the queue's own limits would let a task start, but the limit across all queues
-        does not, and other queues use the resource too.
+        That is the case when the queue's own limits would let the task start, but the cross-queue limit does
+        not. `mark` says whether the task needs shared or exclusive access.
         """
         return (
             self.shared is not None
@@ -99,7 +99,7 @@ class Usage:
                 self.starts.append((now, 1))
 
     def recheck_at(self, instant: int) -> None:
-        """Schedule another check of the blocked tasks at `instant`.
+        """Set a timer for `instant`, to recheck the tasks that this limit blocks.
 
         Do nothing if `instant` is 0 or `NEVER_US`.
         """
@@ -124,10 +124,10 @@ class Usage:
         )
 
     def after(self) -> LimitStateRow:
-        """Return the database row with the updated usage.
+        """Return the `limit_states` row to save, with the updated counters.
 
-        Only the row of a resource stores its number of leases. For a queue or a task kind, `leased` is always
-        0, and a query counts the leases when needed.
+        For a limit on a whole queue or a task kind, the row's lease count is always 0, because those leases
+        are counted by a query.
         """
         counted = not self.row.resource
         started = json_text(self.starts) if self.starts else "[]"
@@ -143,10 +143,9 @@ class Usage:
 
 
 def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow, shared: SharedUsage | None = None) -> Usage:
-    """Build a `Usage` from a database row.
+    """Build the `Usage` (running tasks and recent starts) of the limit that `row` tracks.
 
-    The row of a queue or a task kind does not store its number of leases. If a concurrency limit needs that
-    number, count the leases with a query.
+    For a concurrency limit on a whole queue or a task kind, this runs a query to count the leases.
     """
     limit, leased = rules.of(row.kind, row.resource), row.leased
     if not row.resource and limit.at_once is not None:

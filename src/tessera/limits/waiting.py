@@ -1,8 +1,7 @@
 """Read-only statistics about a queue with limits, such as how many of its ready tasks are blocked.
 
-The stored "blocked" status of a group of tasks can be out of date, because only claims set it. These
-functions therefore recheck the limits for the tasks at the front of the queue, using the same rules as a
-claim.
+Tasks are only marked as blocked during a claim, so the stored marks can be out of date. These functions
+therefore recheck the limits for the tasks at the front of the queue.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from tessera.storage.port import Transaction
 def held_back(tx: Transaction, queue: QueueRow) -> int:
     """Count the ready tasks that are blocked by a limit, a pause or a lock.
 
-    This includes tasks that must not overtake an earlier task waiting for a lock. Counting stops at
+    A task also counts if it needs a resource that is reserved for an earlier task. Counting stops at
     `HELD_BACK_COUNTED_MAX`.
     """
     if not queue.limited:
@@ -43,10 +42,11 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
 
 
 def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[str, int]:
-    """Count the ready tasks whose side effects the caller's API key does not allow.
+    """Count the ready tasks that the caller cannot claim because of their side effects.
 
-    Return the counts keyed by effect class, such as `write-repo`. Only task kinds that the API key allows are
-    counted, and each count stops at `HELD_BACK_COUNTED_MAX`.
+    Return a count for each effect class that the caller's API key lacks, such as `write-repo`. Tasks that the
+    key could not claim anyway, because of their kind, are ignored. Each count stops at
+    `HELD_BACK_COUNTED_MAX`.
     """
     if caller.effects is None:
         return {}
@@ -59,10 +59,10 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
 
 
 def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
-    """Count the claimable tasks in `lanes` and in `groups`, up to `HELD_BACK_COUNTED_MAX`.
+    """Count the ready tasks in `lanes` plus those in `groups`, up to `HELD_BACK_COUNTED_MAX`.
 
-    `lanes` holds lane ids. (A lane is a queue's tasks of one kind and effect class.) `groups` holds (group
-    id, position in claim order) pairs. Within a group, only the tasks after that position count.
+    Lanes and groups are both sets of tasks. A lane is given by its id, and counts in full. A group is given
+    as (id, sort key), and only its tasks after that key count.
     """
     bound = HELD_BACK_COUNTED_MAX
     count: int = tx.one(
@@ -72,11 +72,10 @@ def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> 
 
 
 def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return the time at which the oldest ready task became ready, or None if there is no such task.
+    """Return the time at which the oldest ready task became ready, or None if there is none.
 
-    This ignores tasks that are blocked by a resource. It includes tasks that are blocked by a pause or limit
-    on their queue or kind, so that the age of the backlog stays visible. For tasks without resources, the
-    time comes from `health`.
+    Tasks that are waiting for a resource, such as a lock, are ignored. Tasks held up by a pause or limit on
+    their queue or kind do count, so that the age of the backlog stays visible.
     """
     if not queue.limited or not health.ready:
         return health.oldest_ready_at
@@ -88,8 +87,8 @@ def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int 
 def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[list[LaneRow], list[LaneRow]]:
     """Return a queue's unblocked lanes and its blocked lanes, as two lists.
 
-    A lane is one combination of queue, kind and effect class. A lane is blocked if the queue or the kind is
-    paused or at its limit.
+    A lane is a queue's tasks with the same kind and allowed side effects. A lane is blocked if the queue or
+    the kind is paused or at its limit.
     """
     lanes: list[LaneRow] = tx.all("lanes_of_queue", queue=queue.queue)
     if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -99,10 +98,9 @@ def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[l
 
 
 def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
-    """Return the groups of similar tasks nearest the front of the queue that no resource blocks.
+    """Return the first few task groups whose next task is not waiting for a resource.
 
-    `lanes` is a JSON array of the ids of the lanes to search. A lane holds a queue's tasks of one kind and
-    effect class.
+    `lanes` is a JSON array of lane ids, which selects the types of task to search.
     """
     limit = HELD_BACK_COUNTED_MAX
     while True:

@@ -61,11 +61,8 @@ class Lineages:
     def current(self, serial: int) -> int:
         """Return the serial (row number) of the current task in a chain of requeues.
 
-        The current task is the first of these that exists:
-
-        1. An unfinished task.
-        2. A task that succeeded, if all later tasks were cancelled.
-        3. The newest task.
+        That is the chain's unfinished task, if there is one. Otherwise it is the newest task. But if a task
+        succeeded and only cancelled tasks follow it, the successful task is current.
         """
         members = self.members(serial)
         if not members:
@@ -85,9 +82,8 @@ class Lineages:
     def with_dependencies(self, task: TaskRow) -> int:
         """Return the serial (row number) to use when looking up a task's dependencies.
 
-        This is normally the task's own serial. But earlier releases of Tessera did not copy the dependencies
-        when they requeued a task. For such a task, go back through the tasks that it replaced, and return the
-        first that has dependencies.
+        This is normally the task's own serial. But earlier releases of Tessera did not copy dependencies on
+        requeue. So if a requeued task has none, use its most recent predecessor that does.
         """
         if task.dependencies:
             return task.serial
@@ -99,13 +95,12 @@ L = TypeVar("L", ListedTask, OutcomeRow)
 
 
 def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
-    """Sort a task's children or dependencies, putting each replacement where the original task was.
+    """Return a task's children or dependencies in their original order, despite any requeues.
 
-    For example, if B was requeued as B2, the order is A, B2, C. Order matters because handlers match these
-    lists to their inputs by index. `rows` must be sorted oldest first.
+    For example, if the children were A, B, C and B was requeued as B2, the result is A, B2, C. Order matters
+    because handlers match results to inputs by index. `rows` must be sorted oldest first.
 
-    A replaced child still points to its parent, so this function drops it from the list. A replaced
-    dependency is already unlinked and never appears in `rows`.
+    Set `children` if `rows` are children. They then include replaced tasks such as B, which are filtered out.
     """
     if all(row.requeued_from is None for row in rows):
         return rows

@@ -19,7 +19,7 @@ from tessera.storage.port import Transaction
 
 
 class Prerequisite(Struct, frozen=True):
-    """A child or dependency of a requeued task. The replacement task inherits it."""
+    """A child or dependency of a task that is being requeued. The new task will inherit it."""
 
     task: TaskRow
     is_child: bool
@@ -28,8 +28,7 @@ class Prerequisite(Struct, frozen=True):
 class Links:
     """A cache of tasks and their children and dependencies.
 
-    Requeuing replaces a task with a new one. For each such chain of tasks (a lineage), the cache holds the
-    current task.
+    If a task was requeued, the cache holds the task that has replaced it.
     """
 
     def __init__(self, tx: Transaction) -> None:
@@ -41,9 +40,9 @@ class Links:
         self._without_output: set[int] = set()
 
     def load(self, serials: Iterable[int]) -> list[TaskRow]:
-        """Load the given tasks. For a task that was requeued, load its current replacement instead.
+        """Load tasks into the cache, and return the ones that were not already there.
 
-        Return only the tasks that were not loaded before.
+        For a task that was requeued, load its current replacement instead.
         """
         named = list(serials)
         self.lineages.load(named)
@@ -84,7 +83,8 @@ class Links:
     def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
         """Return True if a task cannot run again because retention has deleted data that it needs.
 
-        The deleted data may be a child, a dependency, or the output of a task in `needed`.
+        That is the case if one of its children or dependencies was deleted, or if the output of a task in
+        `needed` was. `needed` lists the children and dependencies that the new run would use.
         """
         sources = [task.serial] if task.dependencies else self.lineages.serials(task.serial)
         return not self._incomplete.isdisjoint(sources) or any(
@@ -116,15 +116,13 @@ class Links:
 def waiters_of(
     tx: Transaction, lineages: Lineages, serials: Iterable[int], *waiter_states: int
 ) -> dict[int, list[Link]]:
-    """Find the parents and dependents (waiters) of failed tasks, and return the links to them.
+    """Return the links from the failed tasks in `serials` to their parents and dependents.
 
-    The failed tasks are those in `serials`. If such a task belongs to a chain of requeues, the chain's dead
-    and cancelled tasks are used instead. The state of any other task is not checked.
+    Only parents and dependents in one of the `waiter_states` are included. The result is keyed by the serial
+    (row number) that the failed task had before any requeue.
 
-    Only waiters in one of the `waiter_states` are included. A parent is skipped if its failed child was
-    already replaced.
-
-    The result is keyed by the serial (row number) of each chain's original task.
+    If a task has been requeued, the links of all its dead or cancelled versions count. However, a parent is
+    skipped if its failed child has already been replaced.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()
@@ -147,7 +145,7 @@ def waiters_of(
 def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:
     """Return True if a parent or dependent of `failed` is dead and has not been requeued.
 
-    If `failed` is part of a chain of requeues, the other failed tasks in the chain are checked too.
+    If the task has been requeued, the parents and dependents of its other failed versions count too.
     """
     lineages = Lineages(tx, [failed.serial])
     dead = [

@@ -40,7 +40,9 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
     selection.add_needed_children()
     if selection.refused:  # this response cannot report a partial requeue
         task_id, reason = next(iter(selection.refused.items()))
-        raise InvalidState(f"task {task_id} must also be requeued, but cannot be: {reason}")
+        raise InvalidState(
+            f"task {task_id} must also be requeued as part of the same workflow, but cannot be: {reason}"
+        )
     succession, warnings = Succession(tx, selection), selection.warnings()
     runtime.reach("requeue.read")
 

@@ -32,9 +32,9 @@ class Link(Row, frozen=True):
 
 
 class SavedState(Row, frozen=True):
-    """Counts of the inputs, checkpoints and steps that are saved for a task's next attempt.
+    """Counts of the saved data that a task's next attempt can resume from.
 
-    An input is saved when a parked task is resumed.
+    `inputs` counts the answers that the task received while it was waiting for input.
     """
 
     serial: int

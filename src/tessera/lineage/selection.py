@@ -1,7 +1,6 @@
 """Select the tasks to requeue, and reject any task that could not run correctly a second time.
 
-Each step loads data for a whole set of tasks, so the number of queries does not depend on the number of
-tasks.
+Tasks are loaded in bulk, so the number of queries does not depend on the number of tasks.
 """
 
 from __future__ import annotations
@@ -32,10 +31,10 @@ _INPUTS_REMOVED: Final = (
 
 
 class Selected(Struct, frozen=True):
-    """A task that is selected for requeue.
+    """One task to requeue, with the `new` task that will replace it.
 
-    `task_id` is the task that the caller asked to requeue. `source` is the task that gets replaced: the same
-    task, or its latest replacement if it was requeued before. `new` is the task to create.
+    `task_id` is the id that the caller gave. `source` is the row to copy. The two refer to different tasks
+    only if `task_id` has been requeued before, in which case `source` is its latest replacement.
     """
 
     task_id: str
@@ -78,7 +77,7 @@ class Selection:
     def continued_as(self, task: TaskRow) -> str | None:
         """Return the id of the task that replaces a failed task, or None if there is none.
 
-        The replacement may already exist, or may be planned in this selection.
+        The replacement may already exist, or may be about to be created by this requeue.
         """
         if selected := self.selected.get(self.links.lineages.origin(task.serial)):
             return selected.new.task_id
@@ -90,7 +89,7 @@ class Selection:
     def failed_prerequisites(self) -> dict[str, list[str]]:
         """Map the id of each selected task to the ids of its failed children and dependencies.
 
-        If one of those is part of a chain of requeues, every task in the chain is listed.
+        If a child or dependency has been requeued before, the ids of all its versions are listed.
         """
         members = self.links.lineages.members
         refused: dict[str, list[str]] = {task_id: [] for task_id in self.refused}
@@ -106,7 +105,9 @@ class Selection:
         }
 
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
-        """Select a task for requeue. The task and all of its existing replacements must have ended.
+        """Add a finished task to the set of tasks to requeue.
+
+        If the task was requeued before, the tasks that replaced it must have finished too.
 
         Raise `TesseraError` if the caller may not start the task, if the task's input or a result that it
         needs is gone, or if another task holds the same unique key.
@@ -125,10 +126,10 @@ class Selection:
         self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed)
 
     def add_downstream(self, named: Sequence[TaskRow]) -> None:
-        """Also select the dead parents and dead dependents of the tasks in `named`.
+        """Extend the requeue to the dead parents and dead dependents of the tasks in `named`.
 
-        Such a parent or dependent ran without the result that it needed. Its own dead parents and dependents
-        are selected too, and so on.
+        A task still runs when its child or dependency fails, and may then die for lack of the result. The
+        search is recursive.
         """
         resolved = [row.serial for row in named if self.continued_as(row) is not None]
         if not resolved:
@@ -149,7 +150,7 @@ class Selection:
                     todo.append(lineages.origin(row.serial))
 
     def add_needed_children(self) -> None:
-        """Also select the dead or cancelled children that a selected parent needs to run again.
+        """Extend the requeue to the failed children whose results a requeued parent will need.
 
         If the parent reported that it died because of failed children, all such children are selected.
         Otherwise only the children that were cancelled together with the parent are selected.
@@ -174,7 +175,7 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Return warnings about tasks that will still lack the result of a child or dependency.
+        """Return warnings about tasks that this requeue leaves without a child's or dependency's result.
 
         For example, a replacement task may depend on a failed task that is not being requeued. The warnings
         are keyed by task id.

@@ -54,10 +54,10 @@ class Succession:
         self._with_step_blobs = [continued[item.serial] for item in saved if item.step_blobs]
 
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
-        """Create the replacement tasks and link them to their parents, children, dependencies and dependents.
+        """Create a new task for each requeued task, and link it to the same related tasks.
 
-        Each replacement gets a `requeued` event that includes `event_data`. The exception is a child that was
-        cancelled with its parent and is now requeued automatically: its event omits `event_data`.
+        Each new task gets a `requeued` event that includes `event_data`. The data is left out for a child
+        that is requeued only because it was cancelled along with its parent.
         """
         if not self._new:
             return

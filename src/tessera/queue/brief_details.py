@@ -1,7 +1,7 @@
 """Split the input (`brief`) of a task in a workspace into a title, a text and structured data.
 
 A workspace is a tenant whose queues only its own API keys can see. The three parts are stored as one JSON
-object, so one hash protects them all, and they reach workers like any other task's input.
+object, so they are stored, verified and delivered like any other task's input.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from tessera.queue.models import Details
 
 
 def of_brief(brief: str, place: str) -> Details:
-    """Parse a task's JSON input (`brief`) as an object with `title`, `brief` and `input` fields.
+    """Parse the JSON text `brief` into a title, a description and structured data.
 
-    Tasks in a workspace (a tenant with private queues) must have this form. Raise `InvalidRequest` for any
-    other form. The error message names `place` and never quotes the input.
+    Tasks in a workspace (a tenant with private queues) must have the form `{"title": ..., "brief": ...,
+    "input": ...}`, where `input` is optional. Raise `InvalidRequest` for any other form. The error message
+    names `place` and never quotes the text.
     """
     try:
         return msgspec.json.decode(brief, type=Details)
@@ -27,8 +28,8 @@ def of_brief(brief: str, place: str) -> Details:
 
 
 def of_stored_brief(brief: str) -> Details:
-    """Parse a task's stored JSON input (`brief`) into its `title`, `brief` and `input` fields.
+    """Parse a task's stored JSON into a title, a description and structured data.
 
-    Callers pass `"null"` if the stored input failed its hash check. The fields are then empty.
+    Pass `"null"` if the stored JSON is corrupt. All three parts are then empty.
     """
     return Details(title="", brief="") if brief == "null" else msgspec.json.decode(brief, type=Details)

@@ -1,7 +1,7 @@
 """Validate briefs (task inputs) when they are stored, and verify their hashes when they are read.
 
-A claim dead-letters a task whose brief is corrupt, without counting a failure. Otherwise one unreadable row
-would block the head of its queue forever.
+When a claim finds a task with a corrupt brief, the task is dead-lettered, so that it cannot block its queue
+forever. This does not count as a failed attempt.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def read(stored: BriefRow | ReadyRow) -> Brief | None:
 def for_holder(tx: Transaction, task: TaskRow) -> Brief:
     """Return a leased task's input, to send to the worker that holds the lease.
 
-    If the input became corrupt after the claim, return the JSON text `null`.
+    If the stored input is missing or fails its hash check, the returned `Brief` has the text `null`.
     """
     return intact(tx, task) or Brief("null", None)
 

@@ -82,7 +82,7 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
 def write_cancellation(
     tx: Transaction, planned: Cancellation, reason: str, key_id: str | None, **data: object
 ) -> None:
-    """Write a planned cancellation."""
+    """Cancel the tasks in `planned`, and unblock the tasks that were waiting for them."""
     for row in planned.roots:
         tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:

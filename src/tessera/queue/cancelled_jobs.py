@@ -1,7 +1,7 @@
 """Ask a task's model jobs (the LLM calls that its worker registered) to stop when its lease ends.
 
-A transaction must finish all reads before its first write. So call `running` with the other reads, and pass
-the result to `request_stop` with the other writes.
+This takes two calls, because a transaction must finish all reads before its first write. Call `running` in
+the read phase, and pass its result to `request_stop` in the write phase.
 
 Why: docs/decisions/leases-and-claims.md#model-jobs
 """
@@ -27,9 +27,9 @@ def running(tx: Transaction, serials: list[int]) -> dict[int, int]:
 
 
 def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
-    """Count the other running LLM calls of the task that `job` belongs to.
+    """Count the running LLM calls that belong to the same task as `job`, not counting `job`.
 
-    Return `{task serial: count}`, or an empty dict if the count is 0.
+    Return `{task's row number: count}`, or an empty dict if the count is 0.
     """
     jobs = running(tx, [job.serial]).get(job.serial, 0) - (job.status in JOB_RUNNING)
     return {job.serial: jobs} if jobs else {}
@@ -38,9 +38,9 @@ def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
 def request_stop(
     tx: Transaction, jobs: Mapping[int, int], tasks: Mapping[int, TaskRow | Descendant], key_id: str | None
 ) -> None:
-    """Mark the tasks' running model jobs (LLM calls) as `cancel_requested`.
+    """Mark the running LLM calls of tasks as `cancel_requested`, and log an event per task.
 
-    Each task gets one event, which identifies the lease that ended.
+    `jobs` holds the number of running calls, keyed by task serial (row number).
     """
     if not jobs:
         return

@@ -24,7 +24,7 @@ Scan = tuple[int, str | None, str | None]  # queue number, then kinds and effect
 
 
 class LimitCapacity(Struct):
-    """Tracks the limits and resource locks that one transaction's claims use."""
+    """Enforces concurrency limits, rate limits and locks for all the claims in one transaction."""
 
     tx: Transaction
     _by_queue: dict[int, StartableTasks] = field(default_factory=dict)
@@ -107,7 +107,7 @@ class CandidateTasks(Struct):
     _demands: dict[tuple[object, ...], int] = field(default_factory=dict)  # tasks wanted, by claim signature
 
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
-        """Return the queue's next tasks for a claim, skipping those that earlier claims have taken."""
+        """Return the queue's next ready tasks, except those already assigned in this transaction."""
         limit = similar_claims.limit(request)
         if queue.limited:
             return self._first_within_limits(queue, filters, limit, self._demand(caller, request, limit))
@@ -164,7 +164,8 @@ class CandidateTasks(Struct):
     def _read(self, scan: Scan, count: int) -> None:
         """Read up to `count + len(self.taken)` ready tasks from the database.
 
-        The database still lists the taken tasks as ready, so the extra rows make up for them.
+        Tasks that were assigned earlier in this transaction (`self.taken`) are not saved as leased yet. The
+        query may return them again, so it asks for that many extra rows.
         """
         queue, kinds, effects = scan
         limit = count + len(self.taken)

@@ -1,6 +1,7 @@
 """Lease ready tasks to workers, for any number of claims in one transaction.
 
-The `claim` and `claim_batch` operations are in `schedules/claim.py`, which adds schedules to this logic.
+The public `claim` and `claim_batch` operations are in `schedules/claim.py`. They wrap this module so that
+scheduled tasks that are due get enqueued first.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ Sources = tuple[list[QueueRow], Filters]  # the queues that a claim draws from, 
 
 
 class ScheduleHooks(Struct, frozen=True):
-    """Callbacks that let a claim check whether a queue's schedules are due.
+    """Callbacks for finding out, during a claim, whether a queue's schedules are due.
 
     Each callback takes the queue's number.
     """
@@ -76,7 +77,7 @@ class Assignments(Struct):
         self.all += assigned
 
     def with_key(self, caller: Caller, queues: list[QueueRow], idempotency_key: str) -> list[Assignment]:
-        """Return the tasks in `queues` that were already assigned to this caller and idempotency key."""
+        """Return the tasks in `queues` that `caller` has already claimed using `idempotency_key`."""
         numbers = {queue.queue for queue in queues}
         earlier = self._by_key.get((caller.key_id, idempotency_key), [])
         return [assignment for assignment in earlier if assignment.queue.queue in numbers]

@@ -34,13 +34,13 @@ from tessera.storage.port import Transaction
 
 
 class AskParked(Struct, frozen=True):
-    """A request for the tasks waiting for input that the caller may resume, optionally in one queue."""
+    """A request to list the tasks that are waiting for the caller's input, optionally in one queue."""
 
     queue: str | None = None
 
 
 class ParkedTasks(Struct, frozen=True):
-    """The tasks waiting for input that an API key may resume, longest wait first.
+    """The tasks that are waiting for the caller's input, longest wait first.
 
     `more` is true if the list was truncated. `now` is the time of the query. All times are in microseconds.
     """
@@ -66,14 +66,14 @@ class ParkedTask(Struct, frozen=True):
 
 
 class Checked(Struct, frozen=True):
-    """A result, with a flag that is true if the stored data matches the receipt's hash."""
+    """A task's submitted result. `intact` is false if the stored data fails its hash check."""
 
     result: Result
     intact: bool
 
 
 class Holder(Struct, frozen=True):
-    """The API key that holds a live lease, and the time past which the lease cannot be extended."""
+    """The API key that claimed a running task, and the hard deadline of the task's lease."""
 
     key_id: str | None
     hard_expires_at: str | None
@@ -190,9 +190,9 @@ def _task_events(
 ) -> tuple[list[Event], int | None]:
     """Return a page of a task's events and the cursor of the next page.
 
-    The event log has no index by task, because that would slow every write. Instead, find the first event by
-    the task's creation time and scan a bounded number of events from there. Skip the gaps that a restore
-    leaves in the sequence numbers.
+    The event log has no index by task, because that would slow every write. So this scans a bounded range of
+    the log, starting at the task's creation time. Restoring a backup makes event numbers jump, and the scan
+    skips such gaps.
     """
     last = tx.one("last_seq").value or 0
     first = first_event_at(tx, task.created_at, last) if since is None else since

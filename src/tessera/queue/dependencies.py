@@ -1,7 +1,7 @@
 """Unblock waiting tasks when their children and dependencies finish.
 
-A transaction must finish all reads before its first write. So call `awaiting` with the other reads, and pass
-the result to `release` with the other writes.
+This takes two calls, because a transaction must finish all reads before its first write. Call `awaiting` in
+the read phase, and pass its result to `release` in the write phase.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tessera.storage.port import Transaction
 
 
 class Waiter(Struct, frozen=True):
-    """A waiting task, with the numbers of its children and dependencies that this transaction ends."""
+    """A waiting task, with counts of how many of its children and dependencies have just finished."""
 
     task: TaskRow
     children: int

@@ -71,7 +71,11 @@ def enqueue_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Ta
 
 
 class NewTasks(Struct, frozen=True):
-    """The plan for an enqueue. `tasks` are the tasks to insert, and `task_ids` has one id per spec."""
+    """The validated changes that an enqueue request will write.
+
+    `task_ids` has an id for every requested task, including duplicates of existing tasks. `tasks` holds only
+    the ones that must be inserted.
+    """
 
     task_ids: list[str]
     tasks: list[NewTask]
@@ -172,7 +176,10 @@ def plan(
 
 
 def _differing_briefs(tx: Transaction, existing: dict[int, tuple[int, str]]) -> list[int]:
-    """Return the indexes of the task specs that match an existing task but have a different input."""
+    """Return the indexes of requested tasks that already exist, but with a different input.
+
+    `existing` maps each stored task's row number to the index and input hash of the requested task.
+    """
     if not existing:
         return []
     stored = briefs.hashes(tx, list(existing))
@@ -252,9 +259,9 @@ def _planned(
 def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[tuple[str, ...], int]:
     """Return the ids of a spec's dependencies, and how many of the dependencies are unfinished.
 
-    Each dependency must exist in a queue that the API key can access. A task receives the outputs of its
-    dependencies, but outputs in a workspace (a tenant with private queues) must not leave it. So a task in a
-    workspace is reported as missing, even to an admin key.
+    Each dependency must exist in a queue that the API key can access. A dependency in a workspace (a tenant
+    with private queues) is reported as missing, even to an admin key. Otherwise its private output would be
+    passed to the new task.
     """
     named = spec.depends_on
     found = {

@@ -1,6 +1,6 @@
 """Append task events to the event log.
 
-An event's `data` holds identifiers only, never a brief, input, output, error or reason.
+An event's `data` holds identifiers only, never a task's input, output, error or reason.
 """
 
 from __future__ import annotations

@@ -56,9 +56,9 @@ def unreadable(tx: Transaction, task: TaskRow, error: str) -> Failure:
 
 
 def write(tx: Transaction, failure: Failure, key_id: str | None, **data: object) -> None:
-    """Write a planned failure.
+    """Save a task's failed attempt, by scheduling a retry or dead-lettering the task.
 
-    If the task is dead-lettered, also store and index a record of the failure (tombstone).
+    Dead-lettering also stores a searchable record of the failure.
     """
     before, after = failure.before, failure.after
     if failure.tombstone is None:

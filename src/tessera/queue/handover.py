@@ -78,9 +78,10 @@ def all_instructions(tx: Transaction, queue: QueueRow, kind: str | None = None) 
 def instructions_for(
     tx: Transaction, queue: QueueRow, task: TaskRow, worker: str, since: int
 ) -> tuple[list[Instructions], list[ShownRow]]:
-    """Return the instructions to send with a lease, and the rows that record their delivery.
+    """Return the queue instructions to send to `worker`, and the rows that record their delivery.
 
-    If `worker` received the same version with an earlier lease, `text` is None.
+    A worker gets each revision of the instructions only once. Entries that it has already received are
+    returned with their `text` set to None.
 
     `since` is the time at which this lease was claimed. Only deliveries before that time count, so a retry of
     the same claim gets the text again.
@@ -161,8 +162,8 @@ def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
 def question(row: QuestionRow) -> Question:
     """Convert a question row to its API model.
 
-    A task can park to wait for an answer. In that case, the input that resumed the task is the answer. If the
-    task resumed because of a timeout, the question stays unanswered.
+    If the task stopped to wait for this answer, the answer is taken from the input that resumed the task. If
+    that wait timed out, the question stays unanswered.
     """
     answer, author, at, timed_out = row.answer, row.answered_by, row.answered_at, False
     if answer is None and row.park_input is not None:
@@ -190,7 +191,7 @@ def question(row: QuestionRow) -> Question:
 def _with_room(found: list[Question]) -> list[Question]:
     """Return the questions in `found`, with the total size of their answers capped.
 
-    The newest answers are kept, and older ones are replaced with null.
+    Every question is kept. If the answers do not all fit, the oldest answers are replaced with null.
     """
     room = ANSWERS_WITH_LEASE_BYTES_MAX
     fitted = []

@@ -98,7 +98,7 @@ def _plan(
     renews = request.renew and not is_replay
     if renews and task.requirement is not None:
         raise Forbidden(
-            "this lease cannot be renewed, because the task belongs to a workspace (a tenant): "
+            "this lease cannot be renewed, because workspace (tenant) queues do not support renewal: "
             "request a longer lease when claiming"
         )
     after = transitions.renewed(task, queue, tx.now) if renews else transitions.extended(task, queue, tx.now)
@@ -133,7 +133,10 @@ def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:
 
 
 def _was_renewed(tx: Transaction, request: Heartbeat, task: TaskRow | None) -> bool:
-    """Return True if the request's lease was already renewed, and the renewed lease is still current."""
+    """Return True if `request` is a retry of a lease renewal that has already succeeded.
+
+    A renewal issues a new fencing token, so the retry carries the token before the current one.
+    """
     if task is None or task.state != LEASED or task.fencing_token != request.fencing_token + 1:
         return False
     before = tx.one("lease_renewed_from", serial=task.serial)

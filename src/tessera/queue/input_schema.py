@@ -30,7 +30,7 @@ def validate_schema(schema: str, where: str = "input_schema") -> None:
     """Raise `InvalidRequest` if a JSON Schema is invalid or could be too expensive to evaluate."""
     names = _names(msgspec.json.decode(schema))
     if not _REFERENCES.isdisjoint(names):
-        raise InvalidRequest(f"{where}: references are not allowed; inline the referenced schema")
+        raise InvalidRequest(f"{where}: references are not allowed; replace each `$ref` with its target")
     if not _UNEVALUATED.isdisjoint(names):
         raise InvalidRequest(
             f"{where}: unevaluatedProperties and unevaluatedItems are not allowed; "
@@ -71,7 +71,10 @@ def _explained(error: Any, schema: Any) -> str:
 
 
 def _fields(error: Any, schema: Any) -> str:
-    """Return a list of the expected fields if a violation concerns an object as a whole."""
+    """Return a hint that lists an object's expected fields, to append to a validation error.
+
+    Return an empty string unless `error` is about a wrong type, a missing field or an unknown field.
+    """
     if not error.schema_path or error.schema_path[-1] not in ("type", "required", "additionalProperties"):
         return ""
     try:

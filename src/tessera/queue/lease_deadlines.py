@@ -7,7 +7,10 @@ from tessera.queue.rows import QueueRow
 
 
 def deadlines(queue: QueueRow, now: int, cancel_at: int | None = None) -> tuple[int, int]:
-    """Return `(expires_at, hard_expires_at)` for a new lease. Neither is later than `cancel_at`."""
+    """Return `(expires_at, hard_expires_at)` for a new lease.
+
+    Heartbeats can extend `expires_at`, but never past `hard_expires_at`. Neither is later than `cancel_at`.
+    """
     hard = now + queue.lease_seconds * SECOND_US
     if cancel_at is not None:
         hard = min(hard, cancel_at)

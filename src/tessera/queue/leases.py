@@ -40,10 +40,10 @@ class Contents(Struct, frozen=True):
 def held(
     tx: Transaction, caller: Caller, task_id: str, fencing_token: int, row: TaskRow | None = None
 ) -> tuple[TaskRow, QueueRow]:
-    """Return a task and its queue, or raise an error unless the caller holds the task's live lease.
+    """Check that the caller holds a task's live lease, and return the task and its queue.
 
-    The specification fixes the order of checks: existence, access to the queue and kind, then the lease.
-    Pass the task's `row` if it was read already.
+    The checks run in a fixed order, which decides the error: the task exists, the caller may access it, the
+    lease is valid. Pass the task's `row` if it was read already.
     """
     task = row
     if task is None or not tasks.is_visible(tx, caller, task):
@@ -55,10 +55,10 @@ def held(
 
 
 def require_live(tx: Transaction, caller: Caller, task: TaskRow, fencing_token: int) -> None:
-    """Raise an error unless the caller holds the task's live lease.
+    """Raise `StaleLease` unless `fencing_token` belongs to the task's current lease.
 
-    If the lease is past its deadline, raise `Overdue`. The engine then records the expiry and reruns the
-    operation, which raises `StaleLease`.
+    The caller must also own the lease. If the lease has expired but that is not recorded yet, raise
+    `Overdue`, an internal signal to record the expiry and retry the operation.
     """
     if task.state != LEASED or task.fencing_token != fencing_token:
         raise StaleLease
@@ -69,7 +69,7 @@ def require_live(tx: Transaction, caller: Caller, task: TaskRow, fencing_token: 
 
 
 def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
-    """Convert a leased task and its contents to the API model."""
+    """Build the `Lease` response for a leased task. `contents` is the data to send to its worker."""
     assert task.worker is not None
     assert task.claimed_at is not None
     assert task.expires_at is not None
@@ -108,7 +108,7 @@ def heartbeat_contents(tx: Transaction, task: TaskRow, brief: Brief | None = Non
 def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
     """Load the data that a worker receives with a new lease, such as the outputs of dependencies.
 
-    No query runs for a task that has no related tasks and has never waited for input.
+    In the common case of a standalone task that has never waited for input, this runs no queries.
     """
     if not (task.children or task.dependencies or task.parks or task.parent or task.requeued_from):
         return Contents(brief, None)

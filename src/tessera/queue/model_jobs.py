@@ -141,10 +141,10 @@ def _same_job(caller: Caller, known: JobRow, request: RegisterJob, now: int) -> 
 
 
 def _status_at(job: JobRow, now: int) -> str:
-    """Return a job's status at `now`.
+    """Return the status of an LLM call record at `now`.
 
-    The status `ABANDONED` is computed from the time since the last report, so no background process has to
-    set it.
+    A call counts as `ABANDONED` if it was asked to stop and its worker has sent no update for an hour. This
+    status is computed here, so no background process has to set it.
     """
     is_silent = now - job.updated_at >= ABANDONED_AFTER_SECONDS * SECOND_US
     return ABANDONED if job.status == CANCEL_REQUESTED and is_silent else job.status
@@ -167,12 +167,15 @@ def _next_status(status: str, reported: str | None) -> str:
 
 
 def _of_lease(job: JobRow, task: TaskRow) -> bool:
-    """Return True if the job was registered under the task's current lease."""
+    """Return True if the LLM call `job` was made under the task's current lease."""
     return task.state == LEASED and task.fencing_token == job.fencing_token
 
 
 def _require_unexpired(tx: Transaction, task: TaskRow) -> None:
-    """Raise `Overdue` if the lease is past its deadline, so that the engine records the expiry first."""
+    """Raise `Overdue` if the task's lease has expired.
+
+    `Overdue` is an internal signal to record the expiry and then retry the operation.
+    """
     assert task.expires_at is not None
     if tx.now >= task.expires_at:
         raise Overdue(partial(overdue.settle_task, task.serial))
@@ -181,8 +184,8 @@ def _require_unexpired(tx: Transaction, task: TaskRow) -> None:
 def _note(tx: Transaction, caller: Caller, event: str, job: JobRow, task: TaskRow, status: str) -> None:
     """Record an event for a model job (LLM call).
 
-    The event includes the job's fencing token. It also names the worker, if that worker still holds the job's
-    lease.
+    The event includes the fencing token of the lease under which the call was made. If the task is still on
+    that lease, the event also names the worker.
     """
     worker = task.worker if _of_lease(job, task) else None
     data = json_text({"job_id": job.job_id, "status": status})

@@ -140,9 +140,10 @@ class QueueLimit(Answer, frozen=True):
 class DefineSharedLimit(Model, frozen=True):
     """A concurrency limit (`at_once`) and a rate limit (`per_minute`) for a resource, across all queues.
 
-    Null means unlimited. Once this limit is defined, pausing the resource in one queue pauses it in all
-    queues, even if both values are null. If `resource` ends in `*`, each resource with that prefix is limited
-    separately.
+    Null means unlimited. If `resource` ends in `*`, each resource with that prefix is limited separately.
+
+    Defining this limit has a second effect, even if both values are null: from then on, pausing the resource
+    in one queue pauses it in all queues.
     """
 
     resource: ResourceOrAll
@@ -197,7 +198,11 @@ class PausedStarts(Answer, frozen=True):
 
 
 class AskLimits(Model, frozen=True):
-    """A request for a queue's limits and current usage. `after` is the last resource of the previous page."""
+    """A request for a queue's limits and current usage.
+
+    Usage is listed per resource (such as `account:acme`), in pages. `after` is the `next` cursor of the
+    previous page.
+    """
 
     queue: Name
     limit: Limit = limits.PAGE_DEFAULT
@@ -205,9 +210,10 @@ class AskLimits(Model, frozen=True):
 
 
 class InUse(Answer, frozen=True):
-    """The current usage, limits and pause for one task kind or one resource.
+    """How much of one limit is in use, and whether its tasks are paused.
 
-    If `kind` and `resource` are both null, the values are for the whole queue.
+    The limit applies to a task `kind`, or to a `resource` that tasks use, such as `account:acme`. If both are
+    null, it applies to the whole queue.
     """
 
     kind: str | None
@@ -238,8 +244,8 @@ class Limits(Answer, frozen=True):
 class AskSharedLimits(Model, frozen=True):
     """A request for the limits that apply across all queues, and their usage.
 
-    `after` is the last resource of the previous page. Set `resource` to a name, or a pattern such as
-    `account:*`, to get only the limit that applies to it, without usage.
+    `after` is the `next` cursor of the previous page. To look up a single limit, set `resource` to a name or
+    to a pattern such as `account:*`. The response then contains no usage.
     """
 
     limit: Limit = limits.PAGE_DEFAULT
@@ -248,9 +254,10 @@ class AskSharedLimits(Model, frozen=True):
 
 
 class SharedLimits(Answer, frozen=True):
-    """The limits that apply across all queues, and the total usage and pauses of their resources.
+    """The limits that apply across all queues, and how much of each is in use.
 
-    `next` is the cursor of the next page of resources, or null on the last page.
+    `used` has one entry per limited resource, such as `account:acme`, and is paginated. `next` is the cursor
+    of the next page, or null on the last page.
     """
 
     limits: list[SharedLimit]
@@ -480,8 +487,8 @@ class Note(Answer, frozen=True):
 class Question(Answer, frozen=True):
     """A question about a task, with the answer if there is one.
 
-    A worker can park the task to wait for the answer. `park` is then 1 if the task was parked for the first
-    time, 2 for the second time, and so on. If the worker kept working, `park` is null.
+    If the task stopped to wait for the answer, `park` numbers that wait: 1 for the task's first, 2 for its
+    second, and so on. If the worker kept working, `park` is null.
 
     `timed_out` is true if the wait timed out. The question can still be answered after that. `answered_at` is
     null until there is an answer.
@@ -530,7 +537,7 @@ class Handover(Answer, frozen=True):
 
     It contains the queue's instructions, the latest notes on the task and its queue, the latest questions and
     answers, and the last attempt's progress and checkpoint. If the answers are too large in total, the oldest
-    answers are replaced by null. Their `answered_at` stays set.
+    answers are replaced by null. Use a question's `answered_at` to tell whether it was answered.
     """
 
     title: str
@@ -578,7 +585,8 @@ class Heartbeat(Model, frozen=True):
     """A request to extend a lease, optionally with a progress report.
 
     `checkpoint` is state from which the next attempt can resume if this one fails. Null keeps the previous
-    checkpoint. `renew` replaces the lease with a new one.
+    checkpoint. An ordinary heartbeat cannot extend a lease past `hard_expires_at`. Set `renew` to get a new
+    lease, with a new deadline and fencing token.
     """
 
     task_id: KnownId
@@ -607,7 +615,8 @@ class Extended(Answer, frozen=True):
 class ReadLease(Model, frozen=True):
     """A request for a slice of the data that came with a lease, such as the task's input (`brief`).
 
-    The response has up to `length` bytes of the JSON text of the field `part`, starting at offset `first`.
+    `part` selects which data to read. The response has up to `length` bytes of its JSON text, starting at
+    offset `first`.
     """
 
     task_id: KnownId
@@ -620,7 +629,7 @@ class ReadLease(Model, frozen=True):
 
 
 class LeaseText(Answer, frozen=True):
-    """A slice of the JSON text of one field (`part`) of the data that came with a lease.
+    """A slice of a leased task's input, notes or other data, as JSON text. `part` says which.
 
     The slice has `length` bytes, starts at offset `first`, and never splits a character. `size` is the total
     size. `next` is the offset of the next slice, or null at the end.
@@ -639,9 +648,9 @@ class Release(Model, frozen=True):
 
     The task can be claimed again after `delay_seconds`.
 
-    Set `pause_seconds` to also pause `resource`: no task that uses it starts during that time. If `resource`
-    is omitted, the task's shared resources are paused. If the task has no shared resources, its kind is
-    paused.
+    Set `pause_seconds` to also keep similar tasks from starting, for example after a provider's rate limit.
+    The pause covers the tasks that use `resource`. By default it covers the resources in this task's `uses`
+    list or, if there are none, all tasks of the same `kind`.
     """
 
     task_id: KnownId
@@ -714,8 +723,8 @@ class SubmittedAndClaimed(Answer, frozen=True):
 
     Each result is either a receipt or an error (a problem details object).
 
-    If `leases` is empty, claim again after `retry_after_seconds`. A value of 0 means that the claim was
-    skipped or failed. In that case, call `claim_batch` to get the tasks or the error.
+    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. The delay is 0 if the claim was
+    skipped or failed. Any error is then reported by `claim_batch`.
     """
 
     results: list[Receipt | dict[str, Any]]
@@ -795,9 +804,9 @@ class ListChildResults(TaskRef, frozen=True):
 class ChildResult(Answer, frozen=True):
     """The state and output of a child task.
 
-    `original_id` is the id that the child was created with. If it was requeued, the other fields describe its
-    latest successor. `error` says why a finished child has no output: it is dead or cancelled, or it is done
-    and its output is corrupt or was removed by retention.
+    `original_id` is the id that the child was created with. If the child was requeued, the other fields
+    describe the task that replaced it. `error` says why a finished child has no output: the child failed or
+    was cancelled, or its output is corrupt or has been deleted.
     """
 
     original_id: str
@@ -829,8 +838,9 @@ class Park(Model, frozen=True):
 class Resume(Model, frozen=True):
     """The input that resumes a parked (waiting) task.
 
-    Set `park` to the task's `parks` count to make sure that you answer the right request. The input is then
-    rejected if the task has been resumed and parked again in the meantime.
+    `park` is optional, and guards against answering an outdated question. A task's `parks` field counts how
+    often it has stopped for input. Pass the value that you saw, and the request is rejected if it has
+    changed.
     """
 
     task_id: KnownId
@@ -856,7 +866,7 @@ JobStatus = Literal["queued", "in_progress", "completed", "failed", "cancelled",
 
 
 class RegisterJob(Model, frozen=True):
-    """A request to register a model job (an LLM call) under a live lease."""
+    """A request to record an LLM call for a leased task, so that its status and cost are tracked."""
 
     task_id: KnownId
     fencing_token: Token
@@ -905,7 +915,7 @@ class Job(Answer, frozen=True):
 
 
 class KnownJob(Job, frozen=True):
-    """The response when the job is already registered. Nothing was changed."""
+    """The response when an LLM call with this `job_id` is already registered. Nothing was changed."""
 
 
 class Jobs(Answer, frozen=True):
@@ -946,7 +956,7 @@ class Counts(Answer, frozen=True):
 
 
 class QueueHealth(Answer, frozen=True):
-    """A queue's task counts and indicators of delayed work."""
+    """A queue's task counts, and signs that its workers are not keeping up."""
 
     ready: int
     leased: int
@@ -998,11 +1008,10 @@ class Events(Answer, frozen=True):
 
 
 class Details(Model, frozen=True):
-    """The title, description (`brief`) and input of a task in a workspace.
+    """The content of a task in a workspace (a tenant with private queues).
 
-    A workspace is a tenant whose agents compete for tasks by posting claims to a public, ordered log. An
-    agent sees this content only after its claim has won, and the claim's position in that log is stored as
-    proof.
+    `brief` describes the work, and `input` is optional structured data. An agent can see this content only
+    after it has claimed the task.
     """
 
     title: Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]

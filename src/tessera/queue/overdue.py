@@ -1,8 +1,7 @@
-"""Process overdue work: expire leases and tasks, start retries and delayed tasks, and time out parked tasks.
+"""Apply the changes that become due with time, such as lease expiries, retries and timeouts.
 
-Each `settle_*` function runs in its own transaction and reads before it writes. An operation that finds
-overdue work raises `Overdue` with one of these functions. The engine runs that function and then reruns the
-operation.
+An operation that finds such a change pending raises `Overdue` with one of the `settle_*` functions. The
+engine runs that function in its own transaction, and then reruns the operation.
 
 Why: docs/decisions/leases-and-claims.md#overdue-work-is-processed-first
 """
@@ -35,7 +34,10 @@ TIMED_OUT = '{"timed_out":true}'
 
 
 def require_none(tx: Transaction, queue: QueueRow) -> None:
-    """Raise `Overdue` if the queue has overdue work, such as an expired lease or a due retry."""
+    """Raise `Overdue` if the queue has an expired lease, a due retry or a similar pending change.
+
+    The engine catches the exception, applies the changes and reruns the operation on up-to-date data.
+    """
     if tx.quiet(queue.queue):
         return
     earliest = tx.one("earliest_due", queue=queue.queue).value
@@ -47,9 +49,8 @@ def require_none(tx: Transaction, queue: QueueRow) -> None:
 def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     """Process one batch of a queue's expired leases, due retries and other timed changes.
 
-    Return the number of items processed, which are taken oldest first. The engine calls this function when an
-    operation raises `Overdue`, and then reruns the operation. If no item could be processed, the rerun skips
-    the check for this queue.
+    Return the number of items processed, which are taken oldest first. If none could be processed, the
+    interrupted operation is allowed to continue without them, so that it does not retry forever.
     """
     expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     if expired:
@@ -67,7 +68,7 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
 
 
 def settle_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
-    """Apply a timed change that has become due for one task, and return the number of tasks changed.
+    """Apply one task's timed change if it is due. Return 1 if the task changed, otherwise 0.
 
     The change is a lease expiry, a retry or delayed start, a timeout while waiting for input, or an automatic
     cancellation.

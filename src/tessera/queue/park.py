@@ -26,8 +26,10 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     """End a live lease without counting a failure, and make the task wait for input.
 
     The task waits until `resume` is called or `resume_within` elapses. Its running LLM calls (model jobs) are
-    asked to stop. `reason` is stored as a question. If the caller has already asked an unanswered question
-    with the same text and schema, that question is reused.
+    asked to stop.
+
+    `reason` says what input is needed, and appears in the list of open questions. If the caller already has
+    an open question with the same text and schema, that question is reused.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     schema = schema_text.stored(request.input_schema, "input_schema")
@@ -57,7 +59,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
 def _open_question(tx: Transaction, caller: Caller, task: TaskRow, text: str, schema: str) -> str | None:
     """Return the id of an unanswered question with the same text and schema, or None.
 
-    Only questions that the caller asked with `ask`, while keeping its lease, are considered.
+    Only the caller's own questions count, and only those that were asked with the `ask` operation.
     """
     serials = json_text([task.serial])
     newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)

@@ -92,7 +92,7 @@ def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
 
 
 def _named_reads(operation: str, request: object) -> Iterator[Read]:
-    """Yield the queries to prefetch for a request's `queue` and `task_id` fields."""
+    """Yield the queries that load the queue and the task that `request` refers to, if any."""
     if isinstance(queue := getattr(request, "queue", None), str):
         yield Read("queue_named", (queue,))
     if isinstance(task_id := getattr(request, "task_id", None), str):
@@ -147,12 +147,12 @@ def _chained_claims(calls: Calls) -> Calls:
 
 
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
-    """Return `(kinds, effects, limit)` for the query that prefetches claimable tasks.
+    """Return `(kinds, effects, limit)`, the parameters for prefetching claimable tasks.
 
-    `kinds` and `effects` are the task filters of the first claim in `calls`. `limit` is the total number of
-    tasks requested by all claims with the same API key and filters as the first.
+    `kinds` and `effects` are JSON arrays of the task kinds and side effects that the first claim in `calls`
+    accepts. `limit` is the total number of tasks requested by that claim and others like it.
 
-    Return None if the first claim will be rejected.
+    Return None if the first claim is not permitted.
     """
     try:
         kinds, effects = (
@@ -170,9 +170,9 @@ def _queue_names(request: Claim) -> list[str]:
 
 
 def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
-    """Yield the queries that prefetch a claim's candidate tasks.
+    """Yield the queries to prefetch on PostgreSQL for the claim requests in `calls`.
 
-    Yield nothing unless the first claim names one queue, and that queue's row is already cached.
+    Prefetching applies only if the first request is for a single queue whose row is already cached.
     """
     names = _queue_names(calls[0][1])
     queue: QueueRow | None = planner.recall("queue_named", name=names[0]) if len(names) == 1 else None
@@ -198,9 +198,9 @@ def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
-    """Yield the queries that prefetch the queues named in the claims.
+    """Yield the queries to prefetch on Cloudflare D1 for the claim requests in `calls`.
 
-    If a queue's row is already cached, also yield the queries for that queue's candidate tasks.
+    Each requested queue is looked up. If its row is already cached, its next tasks are fetched too.
     """
     queues: dict[str, QueueRow] = {}
     for caller, request in calls:
@@ -238,10 +238,10 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
-    """Yield `(query, result)` pairs that prefill the query cache with the task inputs in `rows`.
+    """Yield `(query, result)` pairs that add the task inputs in `rows` to the query cache.
 
-    A later lookup of these inputs then needs no round trip. Yield nothing if any input was too large to be
-    included in its row.
+    Task rows come with their input if it is small, and caching it saves a round trip later. If any row lacks
+    its input, yield nothing.
     """
     briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
     if all(brief.brief is not None for brief in briefs):

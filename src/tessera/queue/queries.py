@@ -47,7 +47,8 @@ from tessera.storage.port import Transaction
 def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Queues:
     """List queues and their settings, sorted by name.
 
-    A workspace's queues are visible only to that workspace's API keys and to admin keys.
+    A queue that belongs to a workspace (a tenant) is visible only to that tenant's API keys and to admin
+    keys.
     """
     sight = grants.workspace_filter(caller)
     rows: list[QueueRow] = tx.all(

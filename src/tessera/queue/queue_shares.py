@@ -1,6 +1,7 @@
-"""Distribute a claim over several queues by weight. The caller supplies the random numbers.
+"""Choose which queue each task comes from when a worker claims from several queues.
 
-The choice is random because round-robin would need a row that every claim writes.
+The choice is random, in proportion to the queues' weights. Round-robin would need a shared counter, and
+concurrent claims would contend for it.
 
 Why: docs/decisions/leases-and-claims.md#batches
 """

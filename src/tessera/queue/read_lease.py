@@ -17,7 +17,7 @@ from tessera.storage.port import Transaction
 
 
 def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadLease) -> LeaseText:
-    """Read a byte range of the data that came with a live lease, as JSON text.
+    """Read a byte range of a leased task's input, notes or other data, as JSON text.
 
     `part` selects the data, such as `brief` (the task's input) or `notes`. Only the lease holder may read it.
     """
@@ -37,7 +37,7 @@ def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadL
 
 
 def _part(tx: Transaction, task: TaskRow, part: str) -> bytes:
-    """Return the complete JSON text of one field of a lease, such as `brief` (the task's input)."""
+    """Return the JSON text of the task data that `part` selects, such as the input or the notes."""
     if part in Handover.__struct_fields__:
         queue = tasks.queue_of(tx, task)
         context = handover.of_task(tx, queue, task, handover.all_instructions(tx, queue, task.kind))

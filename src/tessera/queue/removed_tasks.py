@@ -91,7 +91,7 @@ def visible(tx: Transaction, caller: Caller, task_id: str) -> list[RemovedTask]:
 
 
 def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
-    """Return a `NamedTask` for each of the given ids that belongs to a removed task."""
+    """Return the queue and final state of each task in `task_ids` that the retention policy deleted."""
     return {
         task_id: NamedTask(
             0, task_id, rows[-1].queue, rows[-1].state, rows[-1].queue_name, rows[-1].workspace_id
@@ -121,13 +121,13 @@ def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
 
 
 def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
-    """Raise `NotFound` with the removal date if retention has removed the task."""
+    """Raise `NotFound`, with the date of removal, if the task was deleted by the retention policy."""
     if rows := visible(tx, caller, task_id):
         raise NotFound(removal_message(rows[-1]))
 
 
 def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
-    """Raise `StaleLease` for a lease operation on a task that retention has removed."""
+    """Raise `StaleLease` if the task was deleted by the retention policy. Otherwise do nothing."""
     if rows := visible(tx, caller, task_id):
         grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
         raise StaleLease(removal_message(rows[-1]))
@@ -148,9 +148,9 @@ def key_lookups(keys: Sequence[str]) -> str:
 def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool) -> Receipt:
     """Return the original receipt when a submit is repeated after retention has removed the task.
 
-    Raise `StaleLease` if the idempotency key was never used, and `IdempotencyConflict` if another task used
-    it. This function searches only removed tasks. The caller must search the existing tasks, and set
-    `is_taken` if one of them used the key.
+    If the idempotency key is new, the submit is not a repeat and its lease is long gone, so raise
+    `StaleLease`. If another task used the key, raise `IdempotencyConflict`. Set `is_taken` if a task that
+    still exists has used the key.
     """
     assert request.idempotency_key is not None
     rows = visible(tx, caller, request.task_id)

@@ -1,7 +1,7 @@
 """Store the role and capabilities that an agent needs to claim a task (its *requirement*).
 
-Only tasks in a workspace (a tenant with private queues) have a requirement. Each distinct requirement in a
-queue is stored once and identified by a number.
+Requirements are a multi-tenant feature: only tasks in a tenant's private queues have one. Each distinct
+requirement in a queue is stored once and identified by a number.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ def inherited(
 ) -> tuple[list[NewTask], list[RequirementRow]]:
     """Give the children the same required role and capabilities as their parent.
 
-    Return `(children, rows)`. The caller must insert `rows`: these copy the requirement to each child's queue
-    that does not have it yet.
+    Return `(children, rows)`. Requirements are stored once per queue, so a child in another queue may need a
+    new row. The caller must insert these `rows`.
     """
     if parent.requirement is None:
         return children, []

@@ -20,15 +20,16 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
 
     The API key that parked the task cannot resume it, unless the key is an admin key.
 
-    Set `park` to the task's `parks` count to make sure that you answer the right request. The input is then
-    rejected if the task has been resumed and parked again in the meantime.
+    `park` is optional, and guards against answering an outdated question. A task's `parks` field counts how
+    often it has stopped for input. Pass the value that you saw, and the request is rejected if it has
+    changed.
     """
     document = canonical(request.input, "input", INPUT_BYTES_MAX)
     task = resumable_task(tx, caller, request.task_id)
     if request.park is not None and request.park != task.parks:
         raise InvalidState(
-            f"park: this answer is for request {request.park}, but the task is now waiting on its request "
-            f"{task.parks} for input: read the current question and answer that"
+            f"park: this answer is for question {request.park}, but the task is now waiting on question "
+            f"{task.parks}: read the current question and answer that"
         )
     resumption = stored_questions.resumption(tx, runtime, caller, task, document)
     view = tasks.view(tx, caller, resumption.after)

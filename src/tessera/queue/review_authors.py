@@ -28,26 +28,27 @@ _TAG: Final = "review-of "
 def tag(task_ids: Iterable[str]) -> str:
     """Return the text that marks a question as a code review of the changes made by `task_ids`.
 
-    The text goes in the `$comment` of the JSON Schema for the answer.
+    Every question can have a JSON Schema that its answer must match. Put this text in that schema's
+    `$comment`.
     """
     return _TAG + " ".join(task_ids)
 
 
 def named_in(schema: Any) -> list[str]:
-    """Return the ids of the tasks under review, which a review's schema lists in its `$comment`.
+    """Return the ids of the tasks that a code review covers, or an empty list for other questions.
 
-    Return an empty list if `schema` does not belong to a code review.
+    A review is stored as a question. `schema` is the JSON Schema for its answer, and lists the ids in
+    `$comment`.
     """
     comment = schema.get("$comment") if isinstance(schema, dict) else None
     return comment.split()[1:] if isinstance(comment, str) and comment.startswith(_TAG) else []
 
 
 def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow, schema: str) -> None:
-    """Raise `Forbidden` if the caller is trying to answer the code review of its own change.
+    """Raise `Forbidden` if an agent, or the author of a change, tries to answer its code review.
 
-    `parked` is the task that waits for the answer, and `schema` is the answer's JSON Schema. An answer from
-    any agent is refused, as is one from the API key or `worker` that submitted the change. Do nothing if the
-    question is not a review.
+    The author is the API key or `worker` that submitted the change. `parked` is the task that waits for the
+    answer, and `schema` is the answer's JSON Schema. Do nothing if the question is not a review.
     """
     if _TAG not in schema or not (task_ids := named_in(msgspec.json.decode(schema))):
         return
@@ -87,10 +88,10 @@ def _from_agent() -> Forbidden:
 def _authors(
     tx: Transaction, parked: TaskRow, task_ids: list[str]
 ) -> Iterator[tuple[str | None, str | None]]:
-    """Yield an (API key id, worker name) pair for whoever submitted each task in `task_ids`.
+    """Yield the (API key id, worker name) that submitted each completed task in `task_ids`.
 
-    The key is recorded only in the event log. If retention has removed the event, fall back to the key that
-    requested the review, because agents may share that key.
+    Only the event log records the key. If a task's event has been deleted, assume that the author used the
+    same key as `parked`, the merge task that is waiting for the review.
     """
     last = tx.one("last_seq").value or 0
     for task in tasks.tasks_by_id(tx, task_ids).values():

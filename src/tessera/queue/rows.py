@@ -35,7 +35,11 @@ class CountsRow(Row, frozen=True):
 
 
 class BacklogRow(Row, frozen=True):
-    """Counts of a queue's unfinished tasks. `waiting` includes `parked`."""
+    """Counts of a queue's unfinished tasks.
+
+    `waiting` counts the tasks that wait for other tasks or for input. `parked` counts only those that wait
+    for input.
+    """
 
     ready: int
     leased: int
@@ -46,7 +50,7 @@ class BacklogRow(Row, frozen=True):
 class HealthRow(CountsRow, frozen=True):
     """A queue's task counts and its number of expired leases.
 
-    `oldest_ready_at` is the time at which the oldest claimable task became ready.
+    `oldest_ready_at` is when the longest-waiting ready task became available to workers.
     """
 
     oldest_ready_at: int | None
@@ -54,7 +58,7 @@ class HealthRow(CountsRow, frozen=True):
 
 
 class TaskRow(Row, frozen=True):
-    """A task, joined with its kind, its effect class and its lease if it has one."""
+    """A task's row, including its kind, its allowed side effects and its lease if it has one."""
 
     serial: int
     revision: int
@@ -98,7 +102,10 @@ class TaskRow(Row, frozen=True):
 
 
 class ReadyRow(TaskRow, frozen=True):
-    """A claimable task with its input (`brief`). The added columns are null if the input is missing."""
+    """A claimable task with its input.
+
+    `brief` is the input and `sha256` is its hash. `brief` is None if the query did not return the input.
+    """
 
     sha256: str | None
     brief: bytes | None
@@ -106,10 +113,10 @@ class ReadyRow(TaskRow, frozen=True):
 
 
 class KeyHolder(Row, frozen=True):
-    """The latest task that was created with a given unique key.
+    """The latest task that was enqueued with a given `unique_key`, which prevents duplicate tasks.
 
-    After the task succeeds, it keeps the key for `after_end` microseconds. If `after_end` is None, the key is
-    freed as soon as a worker claims the task.
+    `after_end` says how long duplicates are blocked. A number means until that many microseconds after the
+    task succeeds. None means only until the task is claimed.
     """
 
     unique_key: str
@@ -163,9 +170,9 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A waiting task, with the numbers of its children and dependencies that this transaction ends.
+    """A waiting task, with counts of how many of its children and dependencies have just finished.
 
-    The task may be waiting for others too.
+    The task may still be waiting for others.
     """
 
     serial: int
@@ -182,7 +189,7 @@ class ListedTask(Row, frozen=True):
 
 
 class BriefRow(Row, frozen=True):
-    """A task's input as bytes, with its stored hash and the task's trace context."""
+    """A task's brief (its input) as bytes, with the stored hash and the task's trace context."""
 
     serial: int
     sha256: str
@@ -198,7 +205,7 @@ class BriefHash(Row, frozen=True):
 
 
 class OutcomeRow(Row, frozen=True):
-    """A child or dependency, with its latest successful output."""
+    """A task that another task waited for (a child or dependency), with its successful output."""
 
     task_id: str
     kind: str
@@ -224,7 +231,7 @@ class ChildRow(Row, frozen=True):
 
 
 class ChildText(Row, frozen=True):
-    """A child's successful result as raw bytes, or the reason that it is dead or cancelled."""
+    """A child task's output as raw bytes, or the reason why the task is dead or cancelled."""
 
     serial: int
     output: bytes | None
@@ -359,7 +366,8 @@ class RemovedTask(LeafRow, frozen=True):
     """What remains of one attempt's result after retention has removed the task.
 
     A task has one such row for each submitted result. If the task ended without a result, the row holds its
-    final state. `found_by` is the hex hash of the idempotency key, if the lookup was by key.
+    final state. `found_by` is set only by queries that search by idempotency key, and holds the hash of the
+    matching key.
     """
 
     removed_on: int
@@ -435,7 +443,7 @@ class InstructionsRow(Row, frozen=True):
 
 
 class ShownRow(Row, frozen=True):
-    """A record of which version of the instructions a worker last received, and when."""
+    """A record of which version of a queue's instructions a worker last received, and when."""
 
     queue: int
     worker: str

@@ -1,7 +1,8 @@
 """Normalize a JSON Schema for storage. Workers attach such schemas to the questions they ask.
 
 The stored text is canonical JSON, except that `properties` keep their order, which is the order of a form's
-fields. Definitions are inlined, so that a schema from Pydantic or msgspec can be used as it is.
+fields. Validation rejects `$ref`, but Pydantic and msgspec generate it, so references to `$defs` are inlined
+here.
 
 Why: docs/decisions/json.md#input-schemas-have-bounded-cost
 """
@@ -44,7 +45,10 @@ def are_equal(first: str, second: str) -> bool:
 
 
 def _inlined(schema: Any, where: str) -> Any:
-    """Replace references to `$defs` with copies. Other references remain, and validation rejects them."""
+    """Return `schema` with each `$ref` to `$defs` replaced by the definition that it points to.
+
+    Recursive and external references are left in place, and are rejected later by validation.
+    """
     definitions = schema.get("$defs") if isinstance(schema, dict) else None
     definitions = definitions if isinstance(definitions, dict) else {}
     used: set[str] = set()

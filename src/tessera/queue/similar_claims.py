@@ -32,5 +32,5 @@ def claim_of(request: SubmitAndClaim) -> ClaimBatch:
 
 
 def limit(request: Claim) -> int:
-    """Return the maximum number of tasks that a claim can receive."""
+    """Return how many tasks a claim request asks for."""
     return request.limit if isinstance(request, ClaimBatch) else 1

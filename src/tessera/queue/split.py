@@ -34,8 +34,8 @@ def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> 
 def fan_out(tx: Transaction, runtime: Runtime, caller: Caller, request: FanOut) -> Children:
     """Create up to 10,000 child tasks and end the lease. The parent waits until every child has finished.
 
-    `split` limits how many unfinished descendants a top-level task can have. `fan_out` applies that limit
-    only in a workspace (a tenant with private queues).
+    This is the large-scale form of the `split` operation. Unlike `split`, it does not cap the total number of
+    unfinished tasks in the tree, except in a workspace (a tenant with private queues).
     """
     return _create_children(tx, runtime, caller, request)
 
@@ -141,7 +141,7 @@ def _child(
 
 
 def _uses(parent: TaskRow, child: Child) -> str | None:
-    """Return the resources that a child task uses.
+    """Return the encoded list of resources, such as `account:acme`, that a child task uses or locks.
 
     A child that specifies no resources inherits those of its parent.
     """
@@ -153,8 +153,10 @@ def _uses(parent: TaskRow, child: Child) -> str | None:
 def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:
     """Raise `InvalidRequest` if a child would not be in the same workspace (tenant) as its parent.
 
-    If the parent is in no workspace, the child must not be in one either. In a workspace, the child's kind
-    must also be `LITE`, and its input must be an object with `title`, `brief` and optionally `input`.
+    If the parent is in no workspace, the child must not be in one either.
+
+    A child in a workspace has two more requirements. Its kind must be `lite`, the only kind that workspaces
+    support. Its input must be an object with `title`, `brief` and optionally `input`.
     """
     if queue.workspace_id != parent_queue.workspace_id:
         raise InvalidRequest(f"{place}.queue: must be in the same workspace as the parent's queue")
@@ -162,6 +164,6 @@ def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: 
         return
     if kind != LITE:
         raise InvalidRequest(
-            f"{place}.kind: must be `{LITE}`, because the parent task belongs to a workspace (a tenant)"
+            f"{place}.kind: must be `{LITE}`, the only kind allowed in a workspace (a tenant's queues)"
         )
     brief_details.of_brief(brief, place)

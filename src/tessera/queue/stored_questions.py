@@ -14,7 +14,7 @@ from tessera.storage.port import Overdue, Transaction
 
 
 class Resumption(Struct, frozen=True):
-    """A plan to resume a task that is waiting for input.
+    """The unsaved changes that resume a task that is waiting for input.
 
     It contains the task's row before and after resuming, the input, and the question that the input answers.
     """
@@ -56,8 +56,9 @@ def resumption(
 ) -> Resumption:
     """Validate `document` as the input that `task` is waiting for, and return the changes to write.
 
-    Raise `InvalidRequest` if `document` does not match the schema that the task specified. Raise `Forbidden`
-    if the task is waiting for a code review, and the caller or `worker` wrote the code.
+    Raise `InvalidRequest` if `document` does not match the schema that the task specified. `where` is the
+    field name for that error. If the input is a code review decision, raise `Forbidden` if it comes from an
+    agent or from the code's author.
     """
     if task.due is not None and task.due <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
@@ -87,8 +88,8 @@ def write_answer(
 ) -> None:
     """Store the answer to a question.
 
-    An answer that resumes a parked task is already stored as that task's input. Pass None for `answer` in
-    that case.
+    If the answer resumes a waiting task, pass None for `answer`. The value is then already saved in the
+    record of that resume, and is not stored twice.
     """
     values = dict(answer=answer, answered_by=worker or caller.name, answer_key=caller.key_id, now=tx.now)
     tx.write("answer_question", question_id=question_id, **values)

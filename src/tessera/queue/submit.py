@@ -27,7 +27,7 @@ from tessera.storage.port import Overdue, OverdueStep, Transaction
 
 
 class PlannedSubmit(Struct, frozen=True):
-    """A planned submit: the caller's API key, the task's old and new rows, and the result to store."""
+    """A task result that has been validated but not saved yet, with the task's old and new rows."""
 
     key_id: str | None
     before: TaskRow
@@ -41,10 +41,10 @@ _KEY_CONFLICT = "the idempotency key was used for another task: choose a differe
 
 
 class SubmitGroup:
-    """Shared state for all the submits in one transaction.
+    """The state shared by all the `submit` requests in one transaction.
 
-    It loads their tasks and any stored results up front. It also remembers each accepted submit, so that
-    later submits can see the result before it is written.
+    It loads the tasks up front. It also holds the accepted results until they are saved, so that a duplicate
+    request in the same transaction is detected.
     """
 
     def __init__(self, tx: Transaction, requests: Sequence[tuple[Caller, Submit]]) -> None:
@@ -70,7 +70,7 @@ class SubmitGroup:
         self.submitted.add(planned.before.serial)
 
     def write(self, tx: Transaction, runtime: Runtime) -> None:
-        """Save the accepted results, and unblock the tasks that were waiting for the finished tasks."""
+        """Save the validated results, and unblock the parents and dependents of the finished tasks."""
         if self.ended:
             _write(tx, self.ended)
             dependencies.release(tx, self.waiters)
@@ -122,9 +122,9 @@ def submit_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Sub
 def _decide(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Submit, group: SubmitGroup
 ) -> Receipt:
-    """Validate one submit and return its receipt.
+    """Validate one `submit` request and return its receipt.
 
-    Add the submit to `group`, unless it repeats an earlier request.
+    The result is added to `group`, which saves it later. A repeated request just gets its original receipt.
     """
     key = request.idempotency_key
     if key is None:

@@ -30,16 +30,15 @@ Claims = list[tuple[Caller, ClaimBatch]]
 class BehindWaitingClaims(SubmitAndClaim, frozen=True):
     """A `SubmitAndClaim` request that must not overtake workers who are already waiting for a task.
 
-    If the submitted results may make a task ready or free a limited resource, this request claims nothing, so
-    that the waiting workers are served first.
+    Submitting a result can unblock other tasks. When that may happen, this request skips its claim, so that
+    the waiting workers are served first.
     """
 
 
 def without_claim(request: SubmitAndClaim) -> SubmitAndClaim:
     """Return a copy of `request` that submits its results but claims no new tasks.
 
-    The copy keeps its idempotency key. So if it is a retry, it still returns the leases that the first try
-    claimed.
+    The idempotency key is kept, so a retried request still gets back any leases that it was given before.
     """
     return structs.replace(request, limit=0)
 
@@ -50,7 +49,7 @@ def submit_and_lease(
     requests: Sequence[tuple[Caller, SubmitAndClaim]],
     schedules: ScheduleHooks,
 ) -> list[SubmittedAndClaimed]:
-    """Submit the results of all `requests`, and then lease the tasks that they ask for."""
+    """Process `submit_and_claim` requests: submit all their results, then lease their next tasks."""
     submits = submit.plan(
         tx, runtime, [(caller, entry) for caller, request in requests for entry in request.submits]
     )
@@ -72,9 +71,10 @@ def submit_and_lease(
 
 
 def _may_share(tx: Transaction, claims: Claims) -> bool:
-    """Return True if the claims may need the database lock for limits that span all queues.
+    """Return True if any of the claims may be subject to a cross-queue limit.
 
-    The results must then be written first, so that they are not delayed by the wait for that lock.
+    Such a claim may have to wait for a global lock. The caller then saves the submitted task results first,
+    so that the wait does not delay them.
     """
     names = {name for _, each in claims if each.limit for name in (each.queue, *(each.queues or ())) if name}
     return shared_usage.apply_to(tx, (tx.one("queue_named", name=name) for name in sorted(names)))
@@ -83,8 +83,8 @@ def _may_share(tx: Transaction, claims: Claims) -> bool:
 def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
     """Return True if saving the submitted results could change which tasks the claims receive.
 
-    That is the case if a result may make a task ready. It is also the case if a claim is a retry (same
-    idempotency key), and a result ends a lease from its first try.
+    Saving a result can make a task ready, such as a dependent or a retry. It can also end a lease that a
+    repeated claim (same idempotency key) would otherwise get back.
     """
     keys = {request.idempotency_key for _, request in claims} - {None}
     return bool(submits.waiters) or any(
@@ -124,8 +124,8 @@ def _lease(
 ) -> list[Any]:
     """Lease tasks for `claims`, and return the outcome of each claim.
 
-    `unwritten` holds submitted results that are not saved yet. They are written after the claims' reads and
-    before the new leases.
+    To save submitted task results in the same step, pass them as `unwritten`. They are saved here, after the
+    tasks are chosen, because a transaction must finish all reads before its first write.
     """
     wanted = [(caller, request) for caller, request in claims if request.limit]
     try:

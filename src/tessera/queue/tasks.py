@@ -95,9 +95,9 @@ def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTas
 
 
 def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str, NamedTask]:
-    """Return the replacement of each dependency that was requeued, keyed by the id of the original task.
+    """Map the id of each requeued task in `dependencies` to the task that has replaced it.
 
-    A new task depends on the replacement instead of the original.
+    This is used to redirect dependencies on a failed task to its retry.
     """
     old = {task.serial: task for task in dependencies}
     later = lineages.successors(tx, old.values())
@@ -130,7 +130,7 @@ def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
 
 
 def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
-    """Return the row of the queue that a task, or a task's LLM call record, belongs to."""
+    """Return the row of the queue that `task` is in. An LLM call record is accepted too."""
     return tx.one("queue_numbered", queue=task.queue)
 
 
@@ -279,8 +279,9 @@ def add_all(
 ) -> None:
     """Insert new tasks and their inputs, update the task counts, and record an event for each task.
 
-    `data` is the JSON event data, keyed by task id. First call `add_lanes` for any task that needs a new
-    lane. Each dependency must already exist or come earlier in `new`.
+    `data` is the JSON event data, keyed by task id. Each dependency must already exist or come earlier in
+    `new`. If a task is the first in its queue with its kind and side effects, the caller must call
+    `add_lanes` beforehand.
     """
     if not new:
         return

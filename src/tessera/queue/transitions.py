@@ -98,8 +98,8 @@ def leased(
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """Extend a lease after a heartbeat. Only the expiry time changes.
 
-    The new expiry time comes from the queue's heartbeat settings. A task in a workspace (a tenant with
-    private queues) may have been given a longer lease than that, and its lease is never shortened.
+    The new expiry time comes from the queue's heartbeat settings. In a tenant's private queue, where agents
+    choose the length of their leases, a heartbeat never moves the expiry earlier.
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
@@ -126,10 +126,9 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
 
 def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_seconds: int) -> TaskRow:
-    """Lease a ready task for `lease_seconds` to the agent that won a lite claim.
+    """Lease a ready task to the agent that won it in a lite claim.
 
-    In a lite claim, agents compete for a task by writing messages to a log. The order of the messages decides
-    who wins.
+    In a lite claim, agents compete for a task by writing to an ordered log, and the order decides who wins.
     """
     until = now + lease_seconds * SECOND_US
     return replace(
@@ -150,10 +149,10 @@ def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_second
 
 
 def voided(task: TaskRow, now: int) -> TaskRow:
-    """Increment a ready task's fencing token, to invalidate the pending claims on the task.
+    """Increment a ready task's fencing token, so that earlier bids for the task become invalid.
 
-    This applies to claims that are decided by a public, ordered log (lite claims), after a round in which no
-    agent got the lease. Each claim names the token, so a late claim from that round can no longer win.
+    This is for lite claims, where agents bid for a task by writing its current token to an ordered log. It is
+    used when the bidding ends without any agent getting the lease.
     """
     return replace(task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1)
 
@@ -166,7 +165,11 @@ def done(task: TaskRow, now: int) -> TaskRow:
 def failed(
     task: TaskRow, queue: QueueRow, now: int, u: float, error: str | None, *, retry: bool = True
 ) -> TaskRow:
-    """Record a failed or expired lease: retry after a backoff, or dead-letter after the last attempt."""
+    """Record a failed attempt: retry the task after a backoff, or dead-letter it.
+
+    The task is dead-lettered if this was its last attempt or `retry` is false. `u` is the random jitter
+    factor for the backoff, from 0.5 to 1.
+    """
     failures = task.failures + 1
     if failures >= queue.max_attempts or not retry:
         return replace(_with_state(task, now, DEAD), failures=failures, last_error=error)
@@ -218,9 +221,9 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskR
 
 
 def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
-    """Increase a task's counts of unfinished children and dependencies by the given amounts.
+    """Make a task wait for the given number of additional children and dependencies.
 
-    When a child or dependency is requeued, the task must wait for the replacement.
+    This is needed when a failed child or dependency is requeued.
     """
     more = replace(
         task,
@@ -232,7 +235,10 @@ def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
 
 
 def started(task: TaskRow, now: int) -> TaskRow:
-    """Make a waiting task ready, unless a child or dependency is unfinished."""
+    """End a task's wait, so that it can start: make it ready.
+
+    The task keeps waiting if a child or dependency is unfinished.
+    """
     if (reason := _wait_reason(task)) is not None:
         return replace(_with_state(task, now, WAITING), wait_reason=reason)
     due = None if task.not_before is None else _if_future(task.not_before, now)
@@ -244,7 +250,8 @@ def edited(
 ) -> TaskRow:
     """Change the queue, priority or timing of a task that is not leased.
 
-    `updated_at` changes only if the queue or the start time changes. A parked task keeps its timeout.
+    `updated_at` changes only if the queue or the start time changes. If the task is waiting for input, the
+    deadline for that input stays the same.
     """
     moves = (queue, not_before) != (task.queue, task.not_before)
     due = task.due

@@ -38,9 +38,9 @@ def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str],
 
 
 def holders_of(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[int, str], KeyHolder]:
-    """Return the latest task that was created with each unique key in `wanted`.
+    """Find the latest task that was enqueued with each of the given `unique_key` values.
 
-    `wanted` is keyed by queue number. The result is keyed by (queue number, unique key).
+    `wanted` maps queue ids to the values to look up. The result maps `(queue id, unique_key)` to the task.
     """
     return {
         (queue, row.unique_key): row
@@ -50,10 +50,10 @@ def holders_of(tx: Transaction, wanted: Mapping[int, set[str]]) -> dict[tuple[in
 
 
 def holds_key(holder: KeyHolder, now: int) -> bool:
-    """Return True if a task still holds its unique key.
+    """Return True if a task still blocks new tasks with the same `unique_key`.
 
-    Depending on `unique_until`, the key is freed either when the task is claimed or when it ends. In the
-    second case, a task that succeeds keeps the key for another `unique_seconds`.
+    By default, a task blocks duplicates until it ends, plus an optional period after it succeeds. If it was
+    enqueued with `unique_until="claimed"`, it blocks them only until it is claimed.
     """
     if holder.after_end is None:
         return holder.attempts == 0 and holder.state not in ENDED
@@ -63,10 +63,10 @@ def holds_key(holder: KeyHolder, now: int) -> bool:
 
 
 def after_end(spec: TaskSpec) -> int | None:
-    """Return for how many microseconds a task that has succeeded still blocks duplicates.
+    """Return how long a task keeps blocking duplicates after it succeeds, in microseconds.
 
-    A duplicate is a new task with the same `unique_key`. Return None if duplicates are allowed as soon as the
-    task is claimed.
+    Return None if the spec has `unique_until="claimed"`. Such a task stops blocking duplicates earlier, when
+    a worker claims it.
     """
     if spec.unique_until == CLAIMED:
         return None
@@ -85,7 +85,7 @@ class Inheritance:
     def load(self, queues: Mapping[int, int]) -> None:
         """Load the `unique_key` of each task to requeue, and find which task holds that key now.
 
-        `queues` has the form `{task serial (row number): id of the queue in which to look up the key}`.
+        `queues` maps each task's serial (row number) to the id of its queue.
         """
         wanted: dict[int, set[str]] = {}
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
@@ -94,7 +94,7 @@ class Inheritance:
         self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Return `new` with the `unique_key` of the failed task that it replaces, if that had one.
+        """Return a copy of the task `new` that inherits the failed task's `unique_key`, if any.
 
         `lineage` lists the serials (row numbers) of all tasks in the failed task's chain of requeues. Call
         `load` with those serials first. Raises `InvalidState` if another task holds the key.
@@ -108,7 +108,7 @@ class Inheritance:
             other = holder.task_id
         if other is not None:
             raise InvalidState(
-                f"task {other} holds the same unique key: use that task, or requeue after it ends"
+                f"task {other} holds the same unique key: use that task, or wait for it to end and try again"
             )
         self._taken[place] = new.task_id
         before = 0 if holder is None else holder.serial
@@ -116,7 +116,7 @@ class Inheritance:
 
 
 class Move(Struct, frozen=True):
-    """A unique key that moves to another queue with its task."""
+    """A pending update that transfers a task's deduplication key (`unique_key`) to another queue."""
 
     old: UniqueKey
     queue: int
@@ -132,10 +132,10 @@ class Move(Struct, frozen=True):
 
 
 def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
-    """Plan to move the unique keys of tasks that are changing queue. Return `(moves, conflicts)`.
+    """Work out how to transfer the `unique_key` of each task that is moving to another queue.
 
-    The rows in `moving` must already have the new queue. A task cannot move if another task holds its key in
-    that queue. `conflicts` lists these cases as `{id of the blocked task: id of the holder}`.
+    Pass the rows as they will be after the move. Return `(moves, conflicts)`. A task cannot move if a task in
+    the new queue holds the same key. `conflicts` maps the id of each such task to the id of the holder.
     """
     by_serial = {task.serial: task for task in moving}
     keys: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(by_serial))) if moving else []
@@ -163,6 +163,6 @@ def validate_uniqueness(spec: TaskSpec) -> None:
         raise InvalidRequest("unique_key: required when unique_until or unique_seconds is set")
     if spec.unique_until == CLAIMED and spec.unique_seconds:
         raise InvalidRequest(
-            "unique_seconds: cannot be combined with unique_until 'claimed', which frees the key before "
-            "the task ends: omit one of the two"
+            "unique_seconds: cannot be combined with unique_until 'claimed', because it blocks duplicates "
+            "after the task succeeds: omit one of the two"
         )

@@ -1,6 +1,6 @@
 """The `claim`, `claim_batch` and `submit_and_claim` operations, which lease tasks to workers.
 
-Each claim first enqueues the tasks of the queue's due schedules, so schedules work even without a running
+If a schedule is due, a claim first enqueues the scheduled task. So schedules work even without a running
 service. `queue/claim.py` does the leasing.
 """
 
@@ -81,7 +81,8 @@ def _require_current(tx: Transaction, runtime: Runtime, queue: int) -> None:
 def _next_due(tx: Transaction, runtime: Runtime, queue: int) -> int | None:
     """Return the next time at which one of the queue's schedules is due.
 
-    The time is converted from the wall clock to the store's clock.
+    Schedules use the wall clock, which can be set back. The result is converted to the transaction's clock
+    (`tx.now`), which never goes back.
     """
     clock: SlotClock = tx.one("slot_clock", queue=queue)
     return None if clock.next_at is None else tx.now + clock.next_at - runtime.now_us()

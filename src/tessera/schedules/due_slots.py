@@ -1,6 +1,6 @@
 """Create the tasks of schedules that are due.
 
-Both claims and the reaper (the background expiry job) run this code.
+This code runs in the background maintenance job, and also whenever a worker asks for a task.
 
 A *slot* is one time at which a schedule is due. Each task's id contains the time of its slot, and task ids
 are unique. Each slot therefore gets at most one task, even if several processes run the schedule or the wall
@@ -93,7 +93,7 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
     except InvalidRequest as error:
         raise InvalidRequest(f"task: {error.detail}") from error
     if spec.task_id is not None or spec.depends_on:
-        raise InvalidRequest("task: omit task_id and depends_on, which the schedule sets")
+        raise InvalidRequest("task: omit task_id and depends_on, which a scheduled task cannot specify")
     return replace(spec, task_id=task_id, depends_on=[] if depends_on is None else [depends_on])
 
 
@@ -121,7 +121,10 @@ class Outcome(Struct, frozen=True):
 
 
 class Plan(Struct, frozen=True):
-    """The tasks that a batch of due schedules will create and cancel."""
+    """The unsaved changes for a batch of due schedules, chiefly the tasks to create.
+
+    `cancelled` holds unfinished earlier runs, for schedules whose `overlap` is `cancel`.
+    """
 
     new: NewTasks
     outcomes: list[Outcome]
@@ -154,9 +157,9 @@ class Plan(Struct, frozen=True):
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
     """Work out which tasks to create and cancel for the due schedules in `page`.
 
-    The result is the same as handling the schedules one by one. They cannot be handled together if a task is
-    rejected, or if one schedule cancels a task that another still uses. `page` is then halved until they can.
-    Schedules that are left out stay due, and are handled by a later call.
+    The result may cover only the first few schedules. The rest stay due, and a later call handles them. The
+    batch is cut short if a task is rejected or if two schedules affect the same task, so that the outcome is
+    the same as handling the schedules one by one.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
     while True:
@@ -215,9 +218,10 @@ def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
 
 
 def _interfere(planned: Plan, unfinished: list[TaskRow | None]) -> bool:
-    """Return True if the plan for one schedule cancels the unfinished task of another schedule.
+    """Return True if cancelling one schedule's previous run would also cancel another's.
 
-    This can happen because schedules that use the same unique key can share a task.
+    A schedule whose `overlap` is `cancel` cancels its unfinished task when it is due again. Two schedules can
+    share that task if they use the same `unique_key`.
     """
     if planned.cancelled is None:
         return False

@@ -27,11 +27,7 @@ class ScheduleRow(Row, frozen=True):
 
 
 class SlotClock(Row, frozen=True):
-    """Two times that summarize a set of schedules.
-
-    `next_at` is the next time at which any of the schedules is due. `settled_at` is the last time at which
-    any of them was processed.
-    """
+    """The next due time and the last processing time across a set of schedules."""
 
     next_at: int | None
     settled_at: int | None

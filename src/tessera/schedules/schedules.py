@@ -31,8 +31,8 @@ from tessera.storage.port import Transaction
 def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineSchedule) -> Schedule:
     """Create a schedule that enqueues a task repeatedly, or update an existing schedule.
 
-    An update does not cancel runs that are already due, unless the schedule was paused or its timing changes.
-    Existing tasks are not affected.
+    Changing the timing, or updating a paused schedule, discards any missed runs. Tasks that already exist are
+    not affected.
     """
     grants.require_admin(caller)
     before: ScheduleRow | None = tx.one("schedule_named", name=request.name)
@@ -111,7 +111,7 @@ def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> S
     if before is None:
         if request.task == NULL:
             needs = "a task (queue, kind, brief), and cron or every_seconds"
-            raise NotFound(f"schedule {request.name} does not exist: a new schedule needs {needs}")
+            raise NotFound(f"schedule {request.name} does not exist: to create it, specify {needs}")
         before = ScheduleRow(
             name=request.name,
             revision=-1,

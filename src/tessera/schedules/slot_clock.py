@@ -13,16 +13,17 @@ LATE_US = SLOT_LATE_SECONDS * SECOND_US
 def wall_clock(runtime: Runtime) -> int:
     """Return the wall-clock time in microseconds, rounded down to a whole second.
 
-    The time is used as a query parameter. With rounding, an operation that is rerun within the same second
-    sends the same query, so a backend can reuse the result that it has already fetched.
+    Schedules are only due on whole seconds, so no precision is lost. The time is used as a query parameter,
+    and rounding lets an operation that is rerun within the same second send the same query.
     """
     return runtime.now_us() // SECOND_US * SECOND_US
 
 
 def is_due(clock: SlotClock, now: int) -> bool:
-    """Return True if a schedule is due, or if the wall clock was set back.
+    """Return True if the schedules need processing at `now`.
 
-    After the clock is set back, scheduled times that had already passed occur again.
+    They do if a run is due. They also do if the wall clock was set back, because their next run times must
+    then be recomputed.
     """
     if clock.next_at is not None and clock.next_at <= now:
         return True
@@ -30,5 +31,5 @@ def is_due(clock: SlotClock, now: int) -> bool:
 
 
 def next_of_all(tx: Transaction, runtime: Runtime) -> SlotClock:
-    """Return when the store's next schedule is due, and when any schedule was last processed."""
+    """Return the next due time and the last processing time across all schedules in the store."""
     return tx.one("slot_clock_of_all")

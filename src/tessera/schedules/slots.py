@@ -104,10 +104,11 @@ def _slots(times: Times, after: int) -> Iterator[int]:
 
 
 def _start_of_last(times: Times, until: int, most: int) -> int:
-    """Return a time that lies shortly before the last `most` scheduled times up to `until`.
+    """Return a time from which a forward search will find the latest runs before `until`.
 
-    For a cron expression, this searches backward from `until`. CronSim handles daylight saving changes
-    differently in that direction, so the result is moved one day earlier to be safe.
+    `most` is the number of runs wanted. The result may be earlier than necessary. For a cron expression it
+    has a margin of one day, because CronSim handles daylight saving changes differently when it searches
+    backward.
     """
     if times.every_seconds is not None:
         return until - (most + 1) * times.every_seconds * SECOND_US

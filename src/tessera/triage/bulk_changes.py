@@ -44,9 +44,10 @@ DISMISSED: Final = "dismissed: it needs nobody"
 
 
 def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: RequeueTasks) -> Requeued:
-    """Retry dead or cancelled tasks by creating a successor for each. The original tasks keep their state.
+    """Retry dead or cancelled tasks by creating a new copy of each. The originals keep their state.
 
-    A task is skipped if it already has a successor or cannot be requeued. `passed_over` gives the reason.
+    A task is skipped if it was already requeued or cannot be. The response lists the reasons in
+    `passed_over`.
     """
     grants.require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
@@ -78,7 +79,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
 def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: CancelTasks) -> CancelledTasks:
     """Cancel tasks and their unfinished descendants in one transaction.
 
-    A task that cannot be cancelled is skipped. `passed_over` gives the reason.
+    A task that cannot be cancelled is skipped. The response lists the reasons in `passed_over`.
     """
     grants.require_admin(caller)
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
@@ -104,7 +105,7 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Di
     """Mark dead tasks as needing no attention.
 
     The tasks stay dead, but are excluded from `failures` and from searches that set `unresolved`. A task that
-    is not dead is skipped. `passed_over` gives the reason.
+    is not dead is skipped. The response lists the reasons in `passed_over`.
     """
     grants.require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
@@ -122,8 +123,7 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Di
 def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange) -> Change:
     """Return the tasks that a bulk change affected. `tessera tasks undo` uses them to reverse the change.
 
-    Each call searches up to 500,000 events. Cancelled tasks are listed oldest first, so each task comes after
-    its dependencies.
+    Each call searches up to 500,000 events. Cancelled tasks are listed oldest first.
     """
     grants.require_admin(caller)
     last = tx.one("last_seq").value or 0

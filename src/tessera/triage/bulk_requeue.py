@@ -42,7 +42,7 @@ class BulkRequeue:
         self._requests = self._plan(list(dict.fromkeys(task_ids)), downstream, from_scratch)
 
     def next_request(self) -> dict[str, Any] | None:
-        """Return the fields of the next request, or None if there are no more requests."""
+        """Return the arguments for the next `requeue_tasks` call, or None if no more calls are needed."""
         request = next(self._requests, None)
         if request is None:
             return None
@@ -50,7 +50,7 @@ class BulkRequeue:
         return {name: value for name, value in request.items() if value} | {"change_id": self.change_id}
 
     def record(self, response: Requeued) -> None:
-        """Record the response that was received for the latest request."""
+        """Add the response of a `requeue_tasks` call to the combined result."""
         self.change_id = response.change_id
         self._failed |= response.failed_prerequisites or {}
         self._warnings |= response.warnings or {}

@@ -53,10 +53,11 @@ def cause_of(error: str | None) -> str:
 
 
 def truncate_error(error: str, *, keep_end: bool = False) -> str:
-    """Shorten an error to fit in a task, so that it is still grouped with the same failures.
+    """Truncate an error to the maximum size that a task can store.
 
-    Keeps the beginning of the text, or the end if `keep_end` is true. If the kept part alone would get a
-    different cause id (see `cause_of`), a header with the original summary and cause id is added.
+    Keep the beginning of the text, or the end if `keep_end` is true. Failures are grouped by their error
+    text. If truncating would move this error to another group, add a header that identifies the original
+    group.
     """
     data = error.encode(errors="replace")
     if len(data) <= ERROR_BYTES_MAX:

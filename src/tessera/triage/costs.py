@@ -27,11 +27,11 @@ TOKENS: Final = (
 
 
 def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) -> Costs:
-    """Add up the costs of model jobs (LLM calls) in the queues that the caller can read.
+    """Add up the costs of the LLM calls in the queues that the caller can read.
 
-    Covers at most the newest 50,000 jobs, plus the jobs of tasks that retention has removed. For removed
-    tasks, only daily totals (UTC) are stored. A daily total counts in full if any part of its day is within
-    the requested period.
+    At most the newest 50,000 calls are read. Calls of tasks that the retention policy has deleted are also
+    included, as daily totals (UTC). A daily total counts in full if any part of its day is within the
+    requested period.
     """
     since = parse_time(request.since, "since") or 0
     until = INTEGER_MAX if request.until is None else parse_time(request.until, "until") or 0
@@ -75,7 +75,7 @@ def tokens_in(usage: str) -> int:
 
 
 def _spent(job: JobCost) -> DailyCost:
-    """Convert one job's cost to a `DailyCost`, the form in which removed tasks' costs are stored."""
+    """Wrap a single LLM call's cost in a `DailyCost`, so that it can be summed with daily totals."""
     day, unpriced = job.created_at // removed_tasks.DAY_US, int(job.cost_usd is None)
     return DailyCost(day, job.queue, job.worker or "", job.model, 1, unpriced, job.cost_usd or 0)
 

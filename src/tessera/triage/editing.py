@@ -47,9 +47,11 @@ class Edit(Struct, frozen=True):
 def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditTasks) -> Edited:
     """Change the input (`brief`), title, priority, queue, delay or deadline of ready and waiting tasks.
 
-    Omitted fields stay unchanged. To revert an earlier edit instead, pass its change id as `undo`. A task is
-    skipped if it is leased or has ended. An undo also skips tasks that were edited again later. `passed_over`
-    gives the reason.
+    Omitted fields stay unchanged. The response has a `change_id`, which you can pass as `undo` in a later
+    request to revert the edit.
+
+    Tasks that are leased or have ended are skipped. An undo also skips tasks that were edited again since.
+    The response lists the reasons in `passed_over`.
     """
     grants.require_admin(caller)
     brief = None if bytes(request.brief) == bytes(NULL) else briefs.accepted(request.brief, "brief")
@@ -94,9 +96,9 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 
 
 def _move_statistics(tx: Transaction, moved: list[Edit]) -> None:
-    """Move the backlog and LLM costs of tasks to the statistics of the tasks' new queues.
+    """Update the per-queue statistics (backlog size and LLM cost) for tasks that changed queue.
 
-    The event log is not enough for this, because an `edited` event does not name the old queue.
+    Statistics are normally derived from the event log, but an `edited` event does not name the old queue.
     """
     if not moved:
         return
@@ -144,10 +146,9 @@ def _edit(
 
 
 def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> list[Edit]:
-    """Return the edits that leave the task time to start.
+    """Drop the edits that would cancel a task before its start delay ends, and return the rest.
 
-    Skip an edit if the task's deadline would come before its delay ends. Report skipped edits in
-    `passed_over`.
+    The reason for each dropped edit is added to `passed_over`.
     """
     for edit in edits:
         start, end = edit.after.not_before, edit.after.cancel_at
@@ -172,7 +173,10 @@ def _instant(tx: Transaction, seconds: float | None, before: int | None) -> int 
 def _restored(
     tx: Transaction, change_id: str, rows: Sequence[TaskRow], passed_over: dict[str, str]
 ) -> list[Edit]:
-    """Plan the edits that undo the change `change_id`, by restoring the tasks' earlier values."""
+    """Return the edits that restore tasks to their values before the bulk edit `change_id`.
+
+    Tasks that cannot be restored are added to `passed_over`, with the reason.
+    """
     serials = json_text([row.serial for row in rows])
     previous: Mapping[int, EditRow] = {
         saved.serial: saved for saved in tx.all("edits_of_change", change_id=change_id, serials=serials)

@@ -116,8 +116,8 @@ def _exceptions(lines: list[str]) -> list[str]:
 def _messages(lines: list[str]) -> list[str]:
     """Return the first and last error messages in a log.
 
-    A line counts as an error message if it starts like one, such as `Error:`. If no line does, any line that
-    mentions an error counts. The log's first line is also returned if it mentions an error.
+    Lines that start with a prefix such as `Error:` are preferred over lines that only mention an error. The
+    log's opening line is included too if it mentions an error.
     """
     outer = [number for number, line in enumerate(lines) if not line[0].isspace()] or [0]
     mention = [number for number in outer if _MENTIONS_ERROR.search(lines[number])] or outer[:1]

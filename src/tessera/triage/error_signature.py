@@ -93,10 +93,10 @@ def _general(text: str) -> str:
 
 
 def _without_ids(text: str) -> str:
-    """Replace each id in `text` with 0. A later step then gives ids and numbers the same placeholder.
+    """Replace each id or hash in `text` with 0, so that it is treated like any other number.
 
-    They must share a placeholder because a short hash can look like either: compare `4f2a9c1` and `4829171`.
-    Otherwise the same error could get two different signatures.
+    A short hash can consist only of digits: compare `4f2a9c1` and `4829171`. If ids and numbers were treated
+    differently, the same error could get two signatures.
     """
     return _IDS.sub(lambda found: "0" if not found["word"] or _is_random(found[0]) else found[0], text)
 

@@ -88,9 +88,10 @@ class TaskScan:
         return int(self._tx.one("count_tasks_of", **self._lanes()).value)
 
     def after(self, last: int | None) -> Iterator[TaskRow]:
-        """Yield the matching tasks that come after the row id `last`, and stop at the scan limit.
+        """Yield the matching tasks that come after the row id `last`.
 
-        Sets `self.ended` if the scan runs out of tasks.
+        To bound its cost, the scan stops after a fixed number of tasks or bytes. Afterwards, `self.ended` is
+        True if the scan reached the last task.
         """
         size, step = _FIRST_CHUNK, VERIFY_BYTES_PAGE if self._words else _CHUNK
         while self.scanned < TASKS_SCANNED_MAX and self._bytes < TEXT_SCANNED_BYTES_MAX:
@@ -159,10 +160,10 @@ class TaskScan:
         return self._error is None or self._error in (row.last_error or "").casefold()
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
-        """Return the dead tasks whose error belongs to the group `cause` (see `cause_of`).
+        """Return the dead tasks whose error has the cause id `cause`, which identifies similar errors.
 
-        Also return the dead tasks that an open alert lists under that id. The alert may come from an earlier
-        release, which computed different ids for the same errors.
+        A task also matches if an open alert lists it under `cause`. This keeps alerts working after an
+        upgrade that changes how cause ids are computed.
         """
         dead = [row for row in rows if row.state == DEAD]
         others = {row.serial for row in dead if cause_of(row.last_error) != cause}
@@ -173,9 +174,9 @@ class TaskScan:
 
     @staticmethod
     def _has(texts: dict[int, str], row: TaskRow, word: str) -> bool:
-        """Return True if `word` occurs in the task's text.
+        """Return True if `word` occurs in the task's searchable text (its input, output, notes and so on).
 
-        A word of 8 or more characters may also match the task id.
+        Words of 8 or more characters are also searched for in the task id.
         """
         return word in texts[row.serial] or (len(word) >= _ID_PART and word in row.task_id.casefold())
 

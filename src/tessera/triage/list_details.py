@@ -1,4 +1,4 @@
-"""Extra details for the rows of a task list in the web UI: costs, workflows and search excerpts."""
+"""Extra details for the web UI's task lists, such as costs, child counts and search excerpts."""
 
 from __future__ import annotations
 
@@ -105,7 +105,10 @@ def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str
 
 
 def _readable(document: str) -> Iterator[str]:
-    """Yield each string value of a JSON document, and then its whole text."""
+    """Yield the texts from which to take a search excerpt of a JSON document, most readable first.
+
+    The document's string values come first. The raw JSON comes last, as a fallback.
+    """
     for string in _STRING.finditer(document, 0, _PARSED_CHARS_MAX):
         if not string[2]:
             yield string[1].replace('\\"', '"')

@@ -63,8 +63,8 @@ class FindTasks(TaskFilter, frozen=True):
     """A request for a page of matching tasks. Pass the previous page's `next` as `after`.
 
     `sort` orders by creation time (`newest`, `oldest`), by last change (`changed`, latest first) or by
-    `priority` (highest first). One call scans a limited number of tasks, so `changed` and `priority` may
-    leave out older tasks.
+    `priority` (highest first). The last two orders consider only the newest tasks, up to the scan limit of
+    10,000.
     """
 
     sort: Sort = "newest"
@@ -169,7 +169,10 @@ class FailureGroups(Answer, frozen=True):
 
 
 class RequeueTasks(Model, frozen=True):
-    """A request to requeue dead or cancelled tasks. Pass `change_id` to extend an earlier bulk change."""
+    """A request to requeue dead or cancelled tasks.
+
+    Pass the `change_id` of an earlier response to group both requests, so that they can be undone together.
+    """
 
     task_ids: TaskIds
     change_id: ChangeId | None = None
@@ -179,7 +182,10 @@ class RequeueTasks(Model, frozen=True):
 
 
 class CancelTasks(Model, frozen=True):
-    """A request to cancel tasks. Pass `change_id` to extend an earlier bulk change."""
+    """A request to cancel tasks.
+
+    Pass the `change_id` of an earlier response to group both requests, so that they can be undone together.
+    """
 
     task_ids: TaskIds
     reason: Reason
@@ -190,7 +196,8 @@ class CancelTasks(Model, frozen=True):
 class DismissTasks(Model, frozen=True):
     """A request to mark dead tasks as needing no attention.
 
-    Set `dismissed` to false to reverse a dismissal. Pass `change_id` to extend an earlier bulk change.
+    Set `dismissed` to false to remove the mark. Pass the `change_id` of an earlier response to group both
+    requests, so that they can be undone together.
     """
 
     task_ids: TaskIds
@@ -201,8 +208,8 @@ class DismissTasks(Model, frozen=True):
 class EditTasks(Model, frozen=True):
     """A request to edit ready or waiting tasks.
 
-    To revert an earlier edit instead, pass its change id as `undo`. Pass `change_id` to extend an earlier
-    bulk change.
+    Each response has a `change_id`. Pass it as `undo` to revert that edit. Or pass it as `change_id` to group
+    this edit with that one, so that they can be undone together.
     """
 
     task_ids: TaskIds
@@ -272,7 +279,7 @@ class Undone(Answer, frozen=True):
 
     - A requeue: `cancelled` lists the new tasks, which are now cancelled.
     - A cancel: `requeued` maps each cancelled task's id to the id of its replacement.
-    - A dismissal: `recalled` lists the dead tasks that count as needing attention again.
+    - Dismissing dead tasks: `recalled` lists the tasks that are reported as failures again.
     - An edit: `restored` lists the tasks that have their earlier values again.
 
     `passed_over` gives the reason for each skipped task.
@@ -388,8 +395,8 @@ class Costs(Answer, frozen=True):
     `days` starts with the latest day. The other lists start with the highest cost. `looked` is the number of
     calls included. `whole` is false if there were too many calls, so that only the newest were included.
 
-    `tokens` is the total number of tokens used. Unlike the costs, it excludes the calls of tasks that
-    retention has removed.
+    `tokens` is the total number of tokens used. It covers only tasks that still exist, because token counts
+    are not kept when old tasks are deleted.
     """
 
     total_usd: float

@@ -22,7 +22,8 @@ HOUR_US: Final = 3_600 * SECOND_US
 class RecentThroughput(Struct, frozen=True):
     """The number of completed tasks per queue and minute.
 
-    `place` is the sequence number of the last event read.
+    `place` is the position in the event log up to which tasks were counted. Pass it to the next call to count
+    only newer completions.
     """
 
     minutes: list[DoneInMinute]

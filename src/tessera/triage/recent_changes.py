@@ -15,8 +15,8 @@ _EVENTS_READ_MAX: Final = 20_000
 class Snapshot(Struct, frozen=True):
     """The latest event number (`seq`), and the queues that have changed since an earlier snapshot.
 
-    `changed` is a set of queue names, in which None stands for events outside any queue. If the changes are
-    unknown, there is no set at all, and the caller must assume that everything changed.
+    `changed` is a set of queue names. It contains None if a store-wide event occurred. If `changed` itself is
+    None, the changes are unknown, so assume that everything changed.
     """
 
     seq: int
@@ -25,7 +25,7 @@ class Snapshot(Struct, frozen=True):
 
 
 def snapshot(tx: Transaction, runtime: Runtime, earlier: Snapshot | None) -> Snapshot:
-    """Take a snapshot of all queues, and compare it with an earlier one."""
+    """Find out which queues have had activity since `earlier`, the result of the previous call."""
     seq = tx.one("last_seq").value or 0
     running = {row.name: row.mark for row in tx.all("marks_of_running")}
     if earlier is None or not 0 <= seq - earlier.seq <= _EVENTS_READ_MAX:

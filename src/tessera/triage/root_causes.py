@@ -1,4 +1,4 @@
-"""Group failures by root cause: a task that died because another task failed is listed under it."""
+"""Group failures by root cause, so that follow-on failures are listed under the original one."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ GROUPS_MAX: Final = 200  # smaller groups are not examined, and count as root ca
 class Failure(Struct, frozen=True):
     """A group of dead tasks with the same error.
 
-    `title` and `in_workflow` describe the latest task in the group.
+    `title` is the title of the group's latest task. `in_workflow` is true if that task is linked to other
+    tasks, for example as a child or dependency.
     """
 
     group: FailureGroup
@@ -30,7 +31,7 @@ class Failure(Struct, frozen=True):
 
 
 class RootCause(Struct, frozen=True):
-    """A failure, and the failures of the parents and dependents that followed from it."""
+    """An original failure, with the follow-on failures that it caused in parent and dependent tasks."""
 
     root: Failure
     consequences: list[Failure]

@@ -28,7 +28,11 @@ class DoneInMinute(Row, frozen=True):
 
 
 class DeadTask(Row, frozen=True):
-    """A dead task. `related` is the row number of a task that it replaced or that replaced it, if any."""
+    """A dead task.
+
+    If the task has been requeued, or was itself created by a requeue, `related` is the row number of the
+    other task involved.
+    """
 
     serial: int
     task_id: str
@@ -40,10 +44,10 @@ class DeadTask(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that may need no more attention, because it was dismissed or is in a requeue chain.
+    """A dead task that was dismissed or may have been requeued.
 
-    The caller must still check whether a task in a chain has a replacement. `cancel_reason` is set if the
-    task was dismissed. `name` is the name of the task's queue.
+    `cancel_reason` is set if the task was dismissed. Otherwise the task was involved in a requeue, and the
+    caller must check whether a newer task has replaced it. `name` is the name of the task's queue.
     """
 
     name: str
@@ -106,7 +110,7 @@ class DailyCost(Row, frozen=True):
 
 
 class QueueMark(Row, frozen=True):
-    """A number that changes when something happens in a queue."""
+    """A per-queue change marker. The web UI compares successive values to decide when to refresh."""
 
     name: str | None
     mark: int
@@ -126,9 +130,10 @@ class TaskExtras(Row, frozen=True):
 
 
 class FailedInput(Row, frozen=True):
-    """A task, with the error of one of its dead children or dependencies (`input_error`), if any.
+    """A failed task, with the error that may have caused its failure.
 
-    `links` is nonzero if the task is part of a workflow, that is, related to other tasks.
+    `input_error` is the error of a dead child or dependency, if there is one. `links` is nonzero if the task
+    is linked to other tasks.
     """
 
     serial: int

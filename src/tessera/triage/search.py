@@ -47,8 +47,10 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
     """Search for tasks in the queues that the caller can read, newest first by default.
 
     One call scans at most 10,000 tasks or 32 MiB of text. If the call reaches that limit, the page ends early
-    and `next` continues the scan. With `sort` set to `changed` or `priority`, the scan cannot be continued,
-    so older tasks beyond that limit are never returned.
+    and `next` continues the scan.
+
+    Sorting by `changed` or `priority` considers only the newest tasks, up to that limit. Older tasks are
+    never returned.
     """
     scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest")
     if (sort_key := _SORT_KEYS.get(request.sort)) is not None:
@@ -66,9 +68,10 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
 def find_top_level(
     tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks
 ) -> tuple[FoundTasks, bool]:
-    """List the newest tasks, leaving out each child whose parent is in a queue that is being searched.
+    """List the newest top-level tasks. Return the page, and True if any child task was left out.
 
-    The request may filter only by queue. Return the page, and True if a child was left out.
+    A child counts as top-level if its parent is outside the searched queues. The request may filter only by
+    queue.
     """
     scan = TaskScan(tx, caller, request)
     parents: set[int] = set()
@@ -112,7 +115,9 @@ def _page(
 def count_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: CountTasks) -> TaskCount:
     """Count the tasks that match a filter.
 
-    Unless an index provides the count, a call scans up to 10,000 tasks.
+    Simple filters, such as queue and state, are counted in full. For other filters, one call scans up to
+    10,000 tasks, so the count may be partial. Continue from the response's `next` cursor and add up the
+    counts.
     """
     scan = TaskScan(tx, caller, request)
     if scan.by_index:
