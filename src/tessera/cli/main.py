@@ -20,7 +20,7 @@ from tessera.core.names import VERSION
 
 COMMANDS: Final[Headings] = {
     "Monitoring": {
-        "status": ("monitoring.status", "Show what needs attention and what is running."),
+        "status": ("monitoring.status", "Show what needs attention or is running."),
         "top": ("monitoring.top", "Watch workers, queues and failures live."),
         "logs": ("tasks.logs", "Show a task's attempts, errors and result."),
         "steps": ("tasks.steps", "Show the time and cost of each step in a Python task."),
@@ -68,14 +68,14 @@ COMMANDS: Final[Headings] = {
         "land": ("workers.land", "Test and merge agents' finished branches (a merge queue)."),
     },
     "Workers": {
-        "work": ("workers.work", "Start a worker: run a command for each task."),
+        "work": ("workers.work", "Run a command or Python app for each task."),
         "claim": ("leases.commands", "Take the next task and lease (reserve) it for a while."),
         "heartbeat": ("leases.commands", "Extend a task's lease and report progress."),
         "heartbeat-batch": ("tasks.batches", "Extend the leases of many tasks."),
         "read-lease": ("leases.commands", "Read a claimed task's input in chunks, if it is large."),
         "submit": ("leases.commands", "Submit a task's result."),
         "submit-batch": ("tasks.batches", "Submit the results of many tasks."),
-        "split": ("leases.commands", "Split a task into up to 100 child tasks and wait for them."),
+        "split": ("leases.commands", "Split a task into up to 100 child tasks."),
         "fan-out": ("leases.commands", "Like `split`, but for up to 10,000 child tasks."),
         "park": ("leases.commands", "Suspend a task until someone answers its question."),
         "resume": ("leases.commands", "Answer a parked task's question so that it continues."),
@@ -126,7 +126,7 @@ FRONT_PAGE: Final = (
     "status",
     "queues define|list|...",
     "enqueue QUEUE KIND JSON",
-    "work QUEUE --worker NAME CMD",
+    "work QUEUE --worker NAME -- CMD",
     "search [WORD]...",
     "logs TASK",
     "failures",

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 @options.prints
 @options.takes_store
 def status(store: Tessera, emit: Any) -> None:
-    """Show what needs attention and what is running.
+    """Show what needs attention or is running.
 
     Lists open questions, failures, and stalled or paused queues, each with the command that deals with it.
     Use `tessera top` for a live view.
