@@ -193,9 +193,7 @@ def may_resume(caller: Caller, parked_by: str | None) -> None:
     `parked_by` is the API key that paused the task to wait for input. Admins are exempt.
     """
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
-        raise Forbidden(
-            "this API key asked for the task's input, so it may not resume the task: use another key"
-        )
+        raise Forbidden("this API key made the task wait for input, so it may not resume it: use another key")
 
 
 def may_answer(caller: Caller, asked_by: str | None) -> None:
