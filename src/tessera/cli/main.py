@@ -126,7 +126,7 @@ FRONT_PAGE: Final = (
     "status",
     "queues define|list|...",
     "enqueue QUEUE KIND JSON",
-    "work QUEUE --worker NAME -- CMD",
+    "work QUEUE --worker ID -- CMD",
     "search [WORD]...",
     "logs TASK",
     "failures",
