@@ -49,6 +49,16 @@ def test_invalid_keys_are_throttled_by_prefix(tmp_path: Path) -> None:
     assert elsewhere.code == "unauthorized"
 
 
+def test_a_proxy_may_add_the_address_in_a_header_of_its_own(tmp_path: Path) -> None:
+    """HAProxy does so. Its clients would otherwise share one address, and be throttled together."""
+    head = "GET /v1/queues HTTP/1.1\r\nhost: x\r\nx-edge-auth: an edge secret\r\nx-forwarded-for: ::1\r\n"
+    with serving(tmp_path, TESSERA_EDGE_SECRET="an edge secret") as own_service:
+        for number in range(WRONG_KEYS_BURST + 2):
+            rest = f"x-forwarded-for: 10.0.0.{number}\r\nauthorization: Bearer {invalid_key(number)}\r\n\r\n"
+            with own_service.raw(f"{head}{rest}".encode()) as connection:
+                assert read_reply(connection).code == "unauthorized"
+
+
 @pytest.mark.parametrize("value", ["", "Bearer", "Bearer ", "Basic {}", "{}", "Token {}"])
 def test_only_the_bearer_scheme_is_accepted(service: RunningService, value: str) -> None:
     """Only the Bearer scheme is accepted."""

@@ -42,7 +42,7 @@ class ClientDisconnected(Exception):
     """Raised when the client disconnects, so there is no one to respond to."""
 
 
-_LISTS: Final = frozenset({b"if-match", b"if-none-match"})
+_LISTS: Final = frozenset({b"if-match", b"if-none-match", b"x-forwarded-for"})
 
 
 class Headers:
