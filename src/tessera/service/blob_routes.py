@@ -77,15 +77,15 @@ class BlobRoutes:
         assert isinstance(params, GetBlob | GetObject | ReadStepBlob)
         if request.method == "HEAD":
             params = replace(params, range=None)  # `Range` applies only to GET
-        if (condition := request.headers.last(b"if-match")) is not None:
+        if (condition := request.headers.single(b"if-match")) is not None:
             meta = await self._meta(route, caller, path_params, fields)
             if not _matches_etag(condition, meta.sha256):
                 return Response(HTTPStatus.PRECONDITION_FAILED, [_etag(meta.sha256), _caching(params)])
-        if (condition := request.headers.last(b"if-none-match")) is not None:
+        if (condition := request.headers.single(b"if-none-match")) is not None:
             meta = await self._meta(route, caller, path_params, fields)
             if _matches_etag(condition, meta.sha256, weak=True):
                 return Response(HTTPStatus.NOT_MODIFIED, [_etag(meta.sha256), _caching(params)])
-        if params.range is not None and (condition := request.headers.last(b"if-range")) is not None:
+        if params.range is not None and (condition := request.headers.single(b"if-range")) is not None:
             meta = await self._meta(route, caller, path_params, fields)
             if condition != _etag(meta.sha256)[1]:
                 params = replace(params, range=None)  # the client's partial copy is out of date

@@ -30,7 +30,7 @@ class Cors:
         """Return the CORS response headers for a request."""
         if not self._origins:
             return []
-        origin = headers.last(b"origin")
+        origin = headers.single(b"origin")
         if origin is None or origin not in self._origins:
             return [_VARY]
         return [

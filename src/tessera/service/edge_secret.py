@@ -21,7 +21,7 @@ class Edge:
         """Raise `Forbidden` if the proxy's secret is configured and the request does not carry it."""
         if self._secret is None:
             return
-        given = request.headers.last(b"x-edge-auth") or b""
+        given = request.headers.single(b"x-edge-auth") or b""
         if not hmac.compare_digest(given, self._secret):
             raise Forbidden("this service only accepts requests through its edge proxy")
 
@@ -30,7 +30,7 @@ class Edge:
 
         `X-Forwarded-For` is trusted only if the service is configured with a reverse proxy's shared secret.
         """
-        forwarded = request.headers.last(b"x-forwarded-for") if self._secret is not None else None
+        forwarded = request.headers.single(b"x-forwarded-for") if self._secret is not None else None
         if forwarded:
             return forwarded.rsplit(b",", 1)[-1].strip().decode("latin-1")
         return str(request.client[0]) if request.client else ""

@@ -88,7 +88,9 @@ class FastPath:
             check_body_headers(headers, FAST_PATH_BODY_BYTES_MAX)
         except TesseraError:
             return None
-        if request.caller is None or headers.last(b"content-length") is None:  # unknown key, or chunked body
+        if (
+            request.caller is None or headers.single(b"content-length") is None
+        ):  # unknown key, or chunked body
             return None
         return request
 

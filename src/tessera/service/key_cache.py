@@ -76,7 +76,7 @@ def bearer_token(headers: Headers) -> str:
     """Return the bearer token from the `Authorization` header, or raise `Unauthorized`."""
     if headers.is_twice(b"authorization"):
         raise Unauthorized("the Authorization header was sent twice")
-    scheme, _, secret = (headers.last(b"authorization") or b"").partition(b" ")
+    scheme, _, secret = (headers.single(b"authorization") or b"").partition(b" ")
     if scheme.lower() != b"bearer" or not secret:
         raise Unauthorized("missing API key; send the header Authorization: Bearer KEY")
     return secret.strip().decode("latin-1")

@@ -50,7 +50,7 @@ class HostPolicy:
 
     def check(self, headers: Headers) -> None:
         """Raise `Forbidden` if the request's host or origin is not allowed."""
-        host = _host((headers.last(b"host") or b"").decode("latin-1"))
+        host = _host((headers.single(b"host") or b"").decode("latin-1"))
         if not (self._has_edge or self._allows_host(host)):
             raise Forbidden("this host name is not allowed; add it to TESSERA_MCP_HOSTS")
         origin = headers.get(b"origin")

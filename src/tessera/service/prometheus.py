@@ -138,14 +138,14 @@ class LocalMetricsApp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle one request."""
         headers = Headers(scope["headers"])
-        host = (headers.last(b"host") or b"").decode("latin-1").partition(":")[0]
+        host = (headers.single(b"host") or b"").decode("latin-1").partition(":")[0]
         if scope["path"] != METRICS or host not in LOOPBACK_NAMES:
             response = responses.from_error(NotFound(f"this port serves only {METRICS}"))
         elif scope["method"] not in ("GET", "HEAD"):
             response = responses.from_error(MethodNotAllowed(allow="GET, HEAD"))
         else:
             try:
-                accept = (headers.last(b"accept") or b"").decode("latin-1")
+                accept = (headers.single(b"accept") or b"").decode("latin-1")
                 response = responses.text(*await self._exporter.page(ANONYMOUS, accept))
             except TesseraError as error:
                 response = responses.from_error(error)

@@ -86,7 +86,7 @@ class Headers:
         """Return True if the header was sent more than once."""
         return self._values.get(name, b"") is None
 
-    def last(self, name: bytes) -> bytes | None:
+    def single(self, name: bytes) -> bytes | None:
         """Return a header's value, or None if the header is absent or was sent more than once.
 
         Unlike `get`, this never raises.
@@ -106,8 +106,8 @@ def check_no_key_in_body(headers: Headers, body: bytes) -> None:
 
     The API key would otherwise be stored where other users could read it.
     """
-    secret = (headers.last(b"authorization") or b"").rpartition(b" ")[2]
-    if secret and (secret in body or secret in (headers.last(b"idempotency-key") or b"")):
+    secret = (headers.single(b"authorization") or b"").rpartition(b" ")[2]
+    if secret and (secret in body or secret in (headers.single(b"idempotency-key") or b"")):
         raise InvalidRequest(
             "the request contains your API key; send the key only in the Authorization header"
         )
@@ -238,7 +238,7 @@ def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str
         return models.convert({**path_params, **fields}, row.ask)
     if row.header in fields:
         raise InvalidRequest(f"{row.header}: send this as an HTTP header")
-    value = headers.last(row.header.replace("_", "-").encode())
+    value = headers.single(row.header.replace("_", "-").encode())
     from_header = {} if value is None else {row.header: value.decode("latin-1")}
     return models.convert({**path_params, **fields, **from_header}, row.ask)
 

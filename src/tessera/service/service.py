@@ -212,7 +212,7 @@ class Service:
             return response
         caller = request.caller = await self._authenticate(request)
         grants.require_admin(caller)
-        accept = (request.headers.last(b"accept") or b"").decode("latin-1")
+        accept = (request.headers.single(b"accept") or b"").decode("latin-1")
         return responses.text(*await self.exporter.page(caller, accept))
 
     async def _authenticate(self, request: Request) -> Caller:

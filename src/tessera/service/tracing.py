@@ -40,7 +40,7 @@ def is_traced(path: str) -> bool:
 
 def traceparent_of(headers: Headers) -> str | None:
     """Return the request's `traceparent` header if it is well formed, otherwise None."""
-    value = headers.last(b"traceparent")
+    value = headers.single(b"traceparent")
     return None if value is None else well_formed(value.decode("latin-1"))
 
 

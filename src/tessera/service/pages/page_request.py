@@ -131,7 +131,7 @@ class PageActions:
     async def read_form(self, request: PageRequest) -> None:
         """Read a POST's form. Raise `Forbidden` if the browser marks the request as cross-site."""
         headers = request.http.headers
-        if headers.last(b"sec-fetch-site") not in (None, b"same-origin", b"none"):
+        if headers.single(b"sec-fetch-site") not in (None, b"same-origin", b"none"):
             raise Forbidden("forms submitted from another site are not accepted")
         body = await self._bodies.read(headers, request.http.receive)
         kind, _, _ = (headers.get(b"content-type") or b"").partition(b";")
@@ -163,7 +163,7 @@ class PageActions:
 
     def cookie(self, request: PageRequest, name: str) -> str | None:
         """Return the value of one of the web UI's cookies, or None if it is missing or malformed."""
-        header = (request.http.headers.last(b"cookie") or b"").decode("latin-1")
+        header = (request.http.headers.single(b"cookie") or b"").decode("latin-1")
         wanted = self._cookie_name(request, name)
         values = [
             value.strip()
@@ -216,7 +216,7 @@ def render(
     policy = POLICY if session is None and not scripts else POLICY_LIVE
     tag = b'"%s"' % hashlib.sha256(body).hexdigest()[:32].encode()
     headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"etag", tag), *(extra_headers or [])]
-    if status == HTTPStatus.OK and request.http.headers.last(b"if-none-match") == tag:
+    if status == HTTPStatus.OK and request.http.headers.single(b"if-none-match") == tag:
         return Response(HTTPStatus.NOT_MODIFIED, headers, b"")
     return Response(status, headers, body)
 
@@ -234,7 +234,7 @@ class PublicPage:
         The body is gzipped if the browser accepts gzip.
         """
         headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"vary", b"accept-encoding")]
-        accepted = request.http.headers.last(b"accept-encoding") or b""
+        accepted = request.http.headers.single(b"accept-encoding") or b""
         parts = [part.strip().split(b";") for part in accepted.lower().split(b",")]
         if any(part[0].strip() == b"gzip" and b"q=0" not in b"".join(part[1:]).split() for part in parts):
             return Response(HTTPStatus.OK, [*headers, (b"content-encoding", b"gzip")], self._gzipped)
