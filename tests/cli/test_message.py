@@ -147,8 +147,8 @@ def test_count_requires_complete_coverage(message: MessageCli) -> None:
     rejected = message("sent", "h.alice", "--count", "--json", code=1)
     assert (rejected.stdout, rejected.stderr) == (
         "",
-        "error: incomplete_coverage: cannot count sent messages: this agent has no ledger"
-        " (record of sent messages)\n",
+        "error: incomplete_coverage: cannot count sent messages: no ledger of this agent's sent"
+        " messages has been started\n",
     )
     assert message("sent", "h.alice").stdout == "# 0 sent message(s) for h.alice (unavailable)\n"
     message("send", "h.bob", "--as", "h.alice", "-m", "x")
@@ -241,7 +241,7 @@ def test_verify_reports_a_damaged_ledger(message: MessageCli) -> None:
     assert message("verify", "h.alice").stdout.startswith("ok   h.alice  1 message(s), since ")
     (message.catalog / "agents/h/alice/resources/sent/index.json").unlink()
     for args in (("verify",), ("verify", "h.alice")):
-        assert "BAD  h.alice  the sent ledger has files but no index.json" in message(*args, code=1).stdout
+        assert "BAD  h.alice  the sent-message ledger has files but no index" in message(*args, code=1).stdout
     rejected = message("sent", "h.alice", code=1)
     assert (rejected.stdout, rejected.stderr[:22]) == ("", "error: ledger_damaged:")
 
@@ -258,7 +258,7 @@ def test_abandon_needs_confirmation(message: MessageCli) -> None:
     assert "; 1 pending)" in message("sent", "h.alice").stdout
     assert message("abandon", "--as", "h.alice", "--yes").stdout.startswith("abandoned: message ")
     rejected = message("abandon", "--as", "h.alice", code=1)
-    assert rejected.stderr == "error: not_found: no message is in flight\n"
+    assert rejected.stderr == "error: not_found: nothing to abandon: no message is in flight\n"
 
 
 def test_the_default_catalog(message: MessageCli, tmp_path: Path) -> None:

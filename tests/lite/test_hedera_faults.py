@@ -166,7 +166,7 @@ def test_mismatched_mirror_message_fails_the_append(network: Network, log: Heder
         return ours(topic_id, b"another", *more)
 
     network.put = theirs
-    with pytest.raises(Unavailable, match="disagree about this message") as raised:
+    with pytest.raises(Unavailable, match="disagree about which message") as raised:
         done(log.append(topic, message()))
     network.put = ours
 
@@ -179,7 +179,7 @@ def test_repeating_mirror_page_is_an_error(network: Network, log: HederaLog) -> 
     for n in range(3):
         network.put(topic, b"%d" % n)
     network.stuck = True
-    with pytest.raises(Unavailable, match="the same page of messages again"):
+    with pytest.raises(Unavailable, match="the same page instead of the next"):
         done(log.read(topic, 5))
 
 
@@ -221,7 +221,7 @@ def test_rows_stop_at_a_gap(network: Network, log: HederaLog) -> None:
         network.put(topic, b"%d" % number)
     network.hidden = {3}
     assert [row.sequence_number for row in done(log.read(topic))] == [1, 2]
-    with pytest.raises(Unavailable, match="not in the ordered log yet"):
+    with pytest.raises(Unavailable, match="cannot be read back from the log yet"):
         done(rows_through(log, topic, 0, 4))
 
     network.hidden = set()

@@ -192,8 +192,8 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
     assert len(listed) == 3
     assert verdict(listed) == "2 contests, 3 claims compared, ids checked"
     assert verdict(listed, *files[:2]) == "2 contests, 3 claims compared, ids not checked"
-    assert verdict(listed[:2]) == "FAILED row 3: clm_00000003 is not among the claims"
-    assert verdict([listed[0], listed[2]]) == "FAILED row 2: clm_00000002 is not among the claims"
+    assert verdict(listed[:2]) == "FAILED row 3: clm_00000003 is not among the claims in the --claims file"
+    assert verdict([listed[0], listed[2]]).startswith("FAILED row 2: clm_00000002 is not among the claims")
     for place, fields, why in (
         (0, {"state": "missed"}, "missed, but the log shows that it won"),
         (0, {"state": "reserved"}, "reserved, but the log shows that it won"),
@@ -221,7 +221,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
         assert why in line
     assert "agent_id" not in verdict([{**listed[0], "agent_id": "agt_9"}, *listed[1:]], *files[:2])
     under_way = {**listed[0], "state": "reserved", "proof": None}
-    assert "FAILED row 1: clm_00000001 won, but it is reserved" in verdict([under_way, *listed[1:]])
+    assert "FAILED row 1: clm_00000001 won the task in the log, but" in verdict([under_way, *listed[1:]])
     claims.write_text(json.dumps({"claims": [{**listed[0], "state": "void"}, *listed[1:]]}))
     code, text = run_verifier(verifier, tmp_path, topic, *files)
     assert (code, text.splitlines()[2].partition(", ")[2]) == (0, "void: it got no lease")
@@ -257,7 +257,7 @@ def test_saved_hash_detects_truncation(verifier: str, tmp_path: Path) -> None:
     code, shorter = run_verifier(verifier, tmp_path, LONG[:8], "--last-hash", kept)
     assert (code, shorter.splitlines()[-1]) == (
         1,
-        "FAILED row 9: no row has the saved hash: rows are missing at the end",
+        "FAILED row 9: missing; the file ends before the row with the saved hash (--last-hash)",
     )
 
 
@@ -268,9 +268,9 @@ def test_saved_hash_detects_truncation(verifier: str, tmp_path: Path) -> None:
         (["none"], "none: No such file or directory"),
         (["words"], "words: not valid JSON or JSON Lines"),
         (["bytes"], "bytes: not a text file"),
-        (["list"], "list: one of its messages is missing consensus_timestamp"),
-        (["claims"], "claims: one of its messages is missing consensus_timestamp"),
-        (["rows", "--claims", "rows"], "rows: one of its claims is missing claim_id"),
+        (["list"], "list: one of its messages is missing the field consensus_timestamp"),
+        (["claims"], "claims: one of its messages is missing the field consensus_timestamp"),
+        (["rows", "--claims", "rows"], "rows: one of its claims is missing the field claim_id"),
         (
             ["rows", "--claims", "one claim", "--secret", "rows"],
             "rows: the secret must contain only hex digits",
@@ -279,8 +279,8 @@ def test_saved_hash_detects_truncation(verifier: str, tmp_path: Path) -> None:
         (["rows", "--claims", "nothing"], "nothing: contains no claims"),
         (["rows", "--claims", "far claim"], "far claim: none of its claims belongs to this topic"),
         (["nothing"], "nothing: contains no messages"),
-        (["rows", "--payer", "0.0.7"], "--payer 0.0.7: this account paid for none of the rows"),
-        (["rows", "--payer", ""], "--payer : this account paid for none of the rows"),
+        (["rows", "--payer", "0.0.7"], "--payer 0.0.7: this account sent none of the rows"),
+        (["rows", "--payer", ""], "--payer : this account sent none of the rows"),
         (["rows", "--claims", ""], "error: "),
         (["rows", "--last-hash", "AA=="], "--last-hash: a running hash is 64 characters"),
         (["rows", "--secret", "words"], "--secret requires --claims"),

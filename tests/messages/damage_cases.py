@@ -106,22 +106,22 @@ def in_flight(sent: AgentFiles, *, upto: str) -> dict[str, object]:
 
 
 HEADS: dict[str, tuple[Damage, str]] = {
-    "missing": (lambda s: s.index.unlink(), "the sent ledger has files but no index.json"),
-    "rolled back": (lambda s: s.put_head(count=2, tip=s.chain()[1][0]), "the ledger does not list message"),
+    "missing": (lambda s: s.index.unlink(), "the sent-message ledger has files but no index.json"),
+    "rolled back": (lambda s: s.put_head(count=2, tip=s.chain()[1][0]), "ledger does not list message"),
     "of another version": (lambda s: s.put_head(version=2), "unsupported ledger index version 2"),
-    "without tip": (lambda s: s.put_head(tip=None), "the ledger index's count and latest commit disagree"),
-    "without count": (lambda s: s.put_head(count=0), "the ledger index's count and latest commit disagree"),
+    "without tip": (lambda s: s.put_head(tip=None), "the ledger index's count and latest entry disagree"),
+    "without count": (lambda s: s.put_head(count=0), "the ledger index's count and latest entry disagree"),
     "with a path for a tip": (
         lambda s: s.put_head(tip="../../x"),
-        "invalid latest commit in the ledger index",
+        "invalid latest entry in the ledger index",
     ),
     "with an upper-case tip": (
         lambda s: s.put_head(tip=s.head()["tip"].upper()),
-        "invalid latest commit in the ledger index",
+        "invalid latest entry in the ledger index",
     ),
-    "to a lost node": (lambda s: s.put_head(tip="0" * 64), "missing ledger commit 000"),
-    "with one too many": (lambda s: s.put_head(count=4), "a ledger commit is out of sequence"),
-    "with one too few": (lambda s: s.put_head(count=2), "a ledger commit is out of sequence"),
+    "to a lost node": (lambda s: s.put_head(tip="0" * 64), "missing hash chain entry 000"),
+    "with one too many": (lambda s: s.put_head(count=4), "a hash chain entry is out of sequence"),
+    "with one too few": (lambda s: s.put_head(count=2), "a hash chain entry is out of sequence"),
     "corrupt": (lambda s: s.index.write_bytes(b"{"), "reading ledger index"),
     "empty": (lambda s: s.index.write_bytes(b""), "reading ledger index"),
     "a directory": (lambda s: replace_file(s.index, Path.mkdir), "index.json is not a regular file"),
@@ -132,12 +132,12 @@ HEADS: dict[str, tuple[Damage, str]] = {
     ),
 }
 ROWS: dict[str, tuple[Damage, str]] = {
-    "missing": (lambda s: row(s).unlink(), "the ledger lists a missing message 1800000001000"),
-    "the newest missing": (lambda s: row(s, 2).unlink(), "the ledger lists a missing message 1800000002000"),
-    "the first missing": (lambda s: row(s, 0).unlink(), "the ledger lists a missing message 1800000000000"),
+    "missing": (lambda s: row(s).unlink(), "ledger lists a missing message 1800000001000"),
+    "the newest missing": (lambda s: row(s, 2).unlink(), "ledger lists a missing message 1800000002000"),
+    "the first missing": (lambda s: row(s, 0).unlink(), "ledger lists a missing message 1800000000000"),
     "extra": (
         lambda s: s.put(f"messages/{OTHER}.json", {**load(row(s)), "filename": OTHER}),
-        f"the ledger does not list message {OTHER}",
+        f"ledger does not list message {OTHER}",
     ),
     "substituted": (
         lambda s: edit_document(row(s), body="another\n"),
@@ -158,42 +158,48 @@ ROWS: dict[str, tuple[Damage, str]] = {
         lambda s: (shutil.rmtree(s.directory("messages")), s.directory("messages").write_bytes(b"")),
         "Not a directory",
     ),
-    "all gone": (lambda s: shutil.rmtree(s.directory("messages")), "the ledger lists a missing message"),
+    "all gone": (lambda s: shutil.rmtree(s.directory("messages")), "ledger lists a missing message"),
 }
 NODES: dict[str, tuple[Damage, str]] = {
-    "missing": (lambda s: node(s).unlink(), "missing ledger commit"),
-    "the newest missing": (lambda s: node(s, 0).unlink(), "missing ledger commit"),
-    "extra": (lambda s: s.put_node({**s.chain()[0][1], "ordinal": 9}), "the ledger does not list commit"),
+    "missing": (lambda s: node(s).unlink(), "missing hash chain entry"),
+    "the newest missing": (lambda s: node(s, 0).unlink(), "missing hash chain entry"),
+    "extra": (
+        lambda s: s.put_node({**s.chain()[0][1], "ordinal": 9}),
+        "ledger does not list hash chain entry",
+    ),
     "under another name": (
         lambda s: edit_document(node(s), ordinal=7),
-        "a ledger commit does not match its file name",
+        "a hash chain entry does not match its file name",
     ),
-    "with a wrong ordinal": (lambda s: relink(s, 1, ordinal=7), "out of sequence: .* has 7, expected 2"),
-    "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "missing ledger commit 000"),
-    "that ends too early": (lambda s: relink(s, 1, previous=None), "does not match its index: 1 commits"),
-    "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "found an extra commit 000"),
+    "with a wrong ordinal": (
+        lambda s: relink(s, 1, ordinal=7),
+        "out of sequence: .* has position 7, expected 2",
+    ),
+    "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "missing hash chain entry 000"),
+    "that ends too early": (lambda s: relink(s, 1, previous=None), "does not match its index: 1 entries"),
+    "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "found an extra entry 000"),
     "for one row twice": (lambda s: relink(s, 1, **same_row(s)), "lists a message twice"),
-    "for a lost row": (lambda s: relink(s, 1, filename=OTHER), f"the ledger lists a missing message {OTHER}"),
+    "for a lost row": (lambda s: relink(s, 1, filename=OTHER), f"ledger lists a missing message {OTHER}"),
     "for another row": (
         lambda s: relink(s, 1, rowDigest="0" * 64),
         "a sent message does not match its hash in the ledger",
     ),
-    "of another version": (lambda s: relink(s, 1, version=2), "unsupported ledger commit version 2"),
-    "with a path for a row": (lambda s: relink(s, 1, filename="../x"), "invalid ledger commit filename"),
-    "corrupt": (lambda s: node(s).write_bytes(b"[]"), "reading ledger commit"),
-    "not named .json": (lambda s: s.put("commits/x", b""), "unexpected ledger commit entry 'x'"),
+    "of another version": (lambda s: relink(s, 1, version=2), "unsupported hash chain entry version 2"),
+    "with a path for a row": (lambda s: relink(s, 1, filename="../x"), "invalid hash chain entry filename"),
+    "corrupt": (lambda s: node(s).write_bytes(b"[]"), "reading hash chain entry"),
+    "not named .json": (lambda s: s.put("commits/x", b""), "unexpected hash chain entry entry 'x'"),
 }
 KEYS: dict[str, tuple[Damage, str]] = {
     "missing": (lambda s: receipt(s).unlink(), "key file is missing for message"),
     "for two rows": (repeated_key, f"key file is missing for message: {OTHER}"),
-    "extra": (foreign_receipt, "the ledger does not list idempotency key file"),
+    "extra": (foreign_receipt, "ledger does not list idempotency key file"),
     "for another row": (
         lambda s: edit_document(receipt(s), recordDigest="0" * 64),
-        "does not match the committed message",
+        "does not match the sent message",
     ),
     "for another file": (
         lambda s: edit_document(receipt(s), filename=OTHER),
-        "does not match the committed message",
+        "does not match the sent message",
     ),
     "under another name": (
         lambda s: edit_document(receipt(s), key="other"),
@@ -209,7 +215,10 @@ KEYS: dict[str, tuple[Damage, str]] = {
 INTENTS: dict[str, tuple[Damage, str]] = {
     "two": (lambda s: (add_pending(s, 2), add_pending(s, 2, body="b")), "more than one message is pending"),
     "not named .json": (lambda s: s.put("pending/x", b""), "unexpected pending message entry 'x'"),
-    "not named by a digest": (lambda s: s.put("pending/x.json", b""), "invalid pending message digest"),
+    "not named by a digest": (
+        lambda s: s.put("pending/x.json", b""),
+        "a file in pending/ is not named after a hash:",
+    ),
     "under another digest": (
         lambda s: s.put(f"pending/{'0' * 64}.json", load(row(s))),
         "does not match its hash",
@@ -217,7 +226,7 @@ INTENTS: dict[str, tuple[Damage, str]] = {
     "without filename": (lambda s: add_pending(s, 2, filename="x.md"), "invalid sent record filename"),
     "for an older row": (
         lambda s: add_pending(s, 1),
-        "active.json is missing for the committed message: 1800000001000",
+        "active.json is missing for the sent message: 1800000001000",
     ),
     "for the newest row, but another": (
         lambda s: add_pending(s, 2, body="b"),
@@ -229,7 +238,7 @@ INTENTS: dict[str, tuple[Damage, str]] = {
     ),
     "a pointer alone, to nothing": (
         lambda s: s.put_active({**load(row(s)), "filename": OTHER}),
-        f"in-flight message {OTHER} is not committed",
+        f"in-flight message {OTHER} is not recorded as sent",
     ),
     "a pointer alone, to an older row": (
         lambda s: s.put_active(load(row(s, 1))),
@@ -237,7 +246,7 @@ INTENTS: dict[str, tuple[Damage, str]] = {
     ),
     "a pointer alone, to another row": (
         lambda s: s.put_active({**load(row(s, 2)), "body": "b"}),
-        "does not match the committed message",
+        "does not match the sent message",
     ),
     "both, for an older row": (lambda s: add_pending(s, 1, True), "before the latest message"),
     "a corrupt pointer": (lambda s: s.active.write_bytes(b"{}"), "reading in-flight message"),

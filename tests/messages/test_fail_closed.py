@@ -79,17 +79,17 @@ def test_in_flight_message_is_not_damage(mail: Mail, ledger: AgentFiles, upto: s
 @pytest.mark.parametrize(
     ("damage", "expected_error"),
     [
-        (lambda s, n: s.put_node({**n, "ordinal": 9}), "the ledger does not list commit"),
-        (lambda s, n: s.put_node({**n, "previous": None}), "the ledger does not list commit"),
-        (lambda s, n: s.put_node({**n, "rowDigest": "0" * 64}), "the ledger does not list commit"),
+        (lambda s, n: s.put_node({**n, "ordinal": 9}), "ledger does not list hash chain entry"),
+        (lambda s, n: s.put_node({**n, "previous": None}), "ledger does not list hash chain entry"),
+        (lambda s, n: s.put_node({**n, "rowDigest": "0" * 64}), "ledger does not list hash chain entry"),
         (
             lambda s, n: edit_document(s.directory("messages") / f"{OTHER}.json", body="5"),
-            "does not match the uncommitted",
+            "does not match the partly sent",
         ),
-        (lambda s, n: s.active.unlink(), "active.json is missing for the committed message"),
+        (lambda s, n: s.active.unlink(), "active.json is missing for the sent message"),
         (
             lambda s, n: s.put("messages/1800000009999-aaaaaa.md.json", b""),
-            "the ledger does not list message",
+            "ledger does not list message",
         ),
     ],
 )
@@ -138,20 +138,20 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: AgentFiles) -
     ("damage", "expected_error"),
     [
         (HEADS["missing"][0], "but no index.json"),
-        (HEADS["rolled back"][0], "the ledger does not list message"),
+        (HEADS["rolled back"][0], "ledger does not list message"),
         (HEADS["corrupt"][0], "reading ledger index"),
-        (HEADS["to a lost node"][0], "missing ledger commit"),
-        (HEADS["with one too many"][0], "a ledger commit is out of sequence"),
-        (ROWS["the newest missing"][0], "the ledger lists a missing message"),
+        (HEADS["to a lost node"][0], "missing hash chain entry"),
+        (HEADS["with one too many"][0], "a hash chain entry is out of sequence"),
+        (ROWS["the newest missing"][0], "ledger lists a missing message"),
         (
             lambda s: edit_document(row(s, 2), body="b"),
             "a sent message does not match its hash in the ledger",
         ),
         (INTENTS["two"][0], "more than one message is pending"),
-        (INTENTS["for an older row"][0], "active.json is missing for the committed message"),
-        (INTENTS["a pointer alone, to nothing"][0], "no pending file to recover from"),
-        (INTENTS["a pointer alone, to an older row"][0], "no pending file to recover from"),
-        (INTENTS["with the pointer to another"][0], "does not match the committed message"),
+        (INTENTS["for an older row"][0], "active.json is missing for the sent message"),
+        (INTENTS["a pointer alone, to nothing"][0], "its file in pending/ is missing"),
+        (INTENTS["a pointer alone, to an older row"][0], "its file in pending/ is missing"),
+        (INTENTS["with the pointer to another"][0], "does not match the sent message"),
     ],
 )
 def test_send_rejects_damage_at_the_tip(

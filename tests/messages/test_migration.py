@@ -119,14 +119,14 @@ def test_ambiguous_migration_is_rejected(legacy: Mail, catalog: Path) -> None:
     """Two live agents with one identity, an id clash or an unreadable agent stops the migration."""
     declare(catalog, "h/twin~2", host="h", identity="twin")
     before = snapshot(catalog)
-    with pytest.raises(AmbiguousAgent, match=r"which agent keeps the id 'h\.twin'"):
+    with pytest.raises(AmbiguousAgent, match=r"several agents are named 'h\.twin'"):
         legacy.migrate_ids()
     assert snapshot(catalog) == before
     (catalog / "agents/h/twin~2/agent.json").write_text('{"host":"g","identity":"x","id":"h.old"}')
-    with pytest.raises(AmbiguousAgent, match=r"which agent keeps the id 'h\.old'"):
+    with pytest.raises(AmbiguousAgent, match=r"several agents are named 'h\.old'"):
         legacy.migrate_ids()
     (catalog / "agents/h/twin~2/agent.json").write_text("{")
-    with pytest.raises(LedgerDamaged, match="while an agent is unreadable"):
+    with pytest.raises(LedgerDamaged, match="while an agent's file is unreadable"):
         legacy.migrate_ids()
 
 
@@ -258,7 +258,7 @@ def test_unreadable_metadata_is_an_error(legacy: Mail, catalog: Path, name: str,
         lambda: legacy.send(ALICE, "h.bob", "x"),
         legacy.migrate_ids,
     ):
-        with pytest.raises(LedgerDamaged, match=r"collision metadata|reading .*json"):
+        with pytest.raises(LedgerDamaged, match=r"duplicate agent names|reading .*json"):
             operation()
 
 

@@ -192,8 +192,8 @@ def test_a_copy_with_other_bytes_is_a_collision(
         sender.send(ALICE, BOB, "hello")
     filename = load(alice.active)["filename"]
     for box, expected_error in (
-        ("inbox", "collision with different bytes"),
-        ("archive", "archived message differs"),
+        ("inbox", "already has a different message"),
+        ("archive", "archive has a different message"),
     ):
         bob.box(box, filename).write_bytes(b"other")
         with pytest.raises(MessageCollision, match=expected_error):

@@ -74,7 +74,7 @@ def test_abandon_requires_a_stuck_message(mail: Mail, world: World, alice: Agent
     with pytest.raises(NotFound, match="no message is in flight"):
         mail.abandon(ALICE)
     interrupt_send(mail, world, "message.row")
-    with pytest.raises(InvalidState, match="the next send will complete it"):
+    with pytest.raises(InvalidState, match="the next send will finish recording it"):
         mail.abandon(ALICE)
     mail.send(ALICE, BOB, "two")
     assert len(mail.sent(ALICE).messages) == 3
@@ -126,7 +126,7 @@ def test_inconsistent_row_fails_verification(
 
     assert len(mail.sent(ALICE).messages) == 1
     assert not report.ok
-    assert report.error == f"sent record {alice.rows()[0]['filename']} has inconsistent fields: {field}"
+    assert f"message {alice.rows()[0]['filename']} has inconsistent fields: {field};" in str(report.error)
 
 
 def test_verification_changes_nothing(mail: Mail, catalog: Path, world: World) -> None:

@@ -128,7 +128,7 @@ def test_registered_endpoint_takes_precedence(
         daemon.send("k")
     first = raised.value.extra["endpoints"][0]
     detail = str(raised.value)
-    assert detail.startswith("2 endpoints are live for this repository; choose one with --endpoint ID")
+    assert detail.startswith("2 agent sessions are live in this repository; choose one with --endpoint ID")
     assert f": {first} (claude " in detail
     assert daemon.send("named", endpoint_id=first)["endpoint_id"] == first
     mine = daemon.register("file", {"path": str(daemon.directory / "out.txt")})["endpoint_id"]

@@ -1,7 +1,6 @@
-"""Build the response for an agent whose claim has won a task.
+"""Build the response that gives an agent the task it claimed.
 
-The response reveals the task's content. Build it only in or after the transaction that stores the claim and
-its proof (the position of the claim's message in the ordered log).
+The response reveals the task's content, so build it only in or after the transaction that grants the lease.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from tessera.storage.port import Transaction
 
 
 def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
-    """Build the response for an agent that won a task: the lease, task content and claim proof.
+    """Build the response to a successful claim, with the lease and the task's content.
 
     A repeated request rebuilds the response. If the task's stored input has become corrupt by then, the
     content is left empty.
@@ -44,7 +43,7 @@ def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Cl
 
 
 def proof_of(claim: ClaimRow) -> Proof | None:
-    """Return a claim's proof: the position and hash of the claim's message in the ordered log.
+    """Return the position and hash that let an auditor find `claim` in the claim log.
 
     Return None if no position has been recorded.
     """

@@ -1,4 +1,4 @@
-"""The format of the message that an agent's claim on a task appends to the ordered log.
+"""The format of claim messages, the log entries with which agents claim tasks.
 
 The log may be public, so none of the twelve fields can contain user text. The idempotency key and the
 workspace, queue, role, task and agent ids appear only as commitments: hashes keyed with the workspace's
@@ -47,7 +47,7 @@ _MESSAGE = re.compile(r"\{" + ",".join(f'"{name}":{form}' for name, form in _FOR
 
 
 class LiteClaim(Struct, frozen=True, gc=False):
-    """The fields of a claim message in order, without the constant `type` and `version`."""
+    """A decoded claim message: the log entry with which an agent claims a task."""
 
     claim_id: str
     workspace: str
@@ -62,7 +62,7 @@ class LiteClaim(Struct, frozen=True, gc=False):
 
 
 class Commitments:
-    """Computes commitments: keyed hashes that hide a workspace's ids in the ordered log of claims.
+    """Replaces ids with keyed hashes (commitments), so that claims can be logged in public.
 
     A commitment is the hex HMAC-SHA-256 of an id, keyed with the workspace's secret. The kind of id is hashed
     too, so an agent and a task with the same name get unrelated commitments.
@@ -74,14 +74,13 @@ class Commitments:
         self._secret = secret
 
     def of(self, kind: Kind, name: str) -> str:
-        """Return the keyed hash (commitment) of `name`, an id or idempotency key of the given kind."""
+        """Return the keyed hash of `name`. `kind` says what `name` identifies, such as "agent"."""
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """Derive the id of the topic (message stream) that holds the claims made under an agent role.
+        """Derive the id of the message stream (topic) in which the store logs a role's claims.
 
-        The id is built from 48 bits of the keyed hash of `role_id`. Only the store's own log uses such ids,
-        because Hedera assigns topic ids itself.
+        The id has the form `0.0.N`, where N is 48 bits of the keyed hash of `role_id`.
         """
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 
@@ -133,7 +132,9 @@ def encode(claim: LiteClaim) -> bytes:
     fields = {"type": TYPE, "version": VERSION, **msgspec.structs.asdict(claim)}
     message = msgspec.json.encode(fields)
     if decode(message) is None:
-        raise InvalidRequest("a claim message may contain only keyed hashes, numbers, a time and a claim id")
+        raise InvalidRequest(
+            "cannot encode the claim for the log: a field is not a valid keyed hash, number, time or claim id"
+        )
     return message
 
 

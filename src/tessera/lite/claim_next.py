@@ -1,4 +1,4 @@
-"""The operations with which a workspace's agents claim tasks. An ordered log picks the winner.
+"""Claim tasks through a shared log: the first agent to log a claim gets the task.
 
 A claim has three steps: reserve a task, append a message to the log, and record whether that message was the
 first for the task. The first and last steps are separate transactions, so none stays open while waiting for
@@ -26,16 +26,16 @@ _BUSY = Rejected("rate_limited", retryable=True, retry_after_seconds=MISSED_RETR
 
 
 def claim_next(request: ClaimNext, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Claim the next task in a workspace's queue. If another agent wins that task, try up to a few more.
+    """Claim the next task in a queue. If another agent gets that task first, try a few more.
 
-    The task's content is returned only after the claim and its proof are stored. Repeating the request with
-    the same idempotency key returns the same response for as long as that response is valid.
+    The task's content is returned only after the claim is stored. A retry with the same idempotency key
+    returns the same lease, unless the lease has ended.
     """
     return (yield from _claim(request, log))
 
 
 def claim_task(request: ClaimTask, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Try to claim a specific task in a workspace. Another agent may win it first."""
+    """Try to claim a specific task. Return `Missed` if the task is taken or not available."""
     return (yield from _claim(request, log))
 
 
@@ -74,7 +74,8 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
         yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
         raise Unavailable(
-            "cannot claim: this store's payer account is not in the role's list of accounts",
+            "cannot claim: the task's role does not trust the account that this store sends claims from: "
+            "add that account to the role's `accounts`",
             definite=True,
         )
     try:
@@ -92,8 +93,8 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
 
 
 def payer_of(proof: Proof) -> str:
-    """Return the id of the account that sent the log message described by `proof`.
+    """Return the account id from `proof.transaction_id`, which has the form `account@time`.
 
-    Hedera calls the sender the payer, because the sender pays the message's fee.
+    That account sent the claim and, on the Hedera network, paid the fee.
     """
     return proof.transaction_id.partition("@")[0]

@@ -1,4 +1,4 @@
-"""Open the ordered log that decides which agent wins a task.
+"""Open the ordered log that records which agent claimed a task first.
 
 `TESSERA_LITE_LOG` selects either a log in the store's own tables or the public Hedera network.
 """

@@ -76,7 +76,9 @@ def _queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
     queue = tasks.get_queue(tx, caller, request.queue_id)
     grants.require_task_access(caller, queue.name, LITE)
     if queue.workspace_id != request.workspace_id:
-        raise NotFound(f"queue {request.queue_id} is not in the workspace: assign it first")
+        raise NotFound(
+            f"queue {request.queue_id} is not in the workspace: assign the queue to the workspace first"
+        )
     if tx.one("role_named", workspace_id=request.workspace_id, role_id=request.required_role_id) is None:
         raise NotFound("required_role_id: the role does not exist in the workspace: define it first")
     return queue

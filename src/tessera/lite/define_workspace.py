@@ -36,7 +36,7 @@ _TOPIC_NOT_ALLOWED: Final = (
     "the local log creates topics automatically: omit the topic, or set TESSERA_LITE_LOG=hedera both here "
     "and for the service to use a Hedera topic"
 )
-_TOPIC_REQUIRED: Final = "required when the log is on a network: create a topic with `tessera lite topic`"
+_TOPIC_REQUIRED: Final = "required when claims are logged on Hedera: create a topic with `tessera lite topic`"
 
 
 def define_workspace(
@@ -65,9 +65,9 @@ def define_workspace(
 
 
 class RoleDefinition(Struct, frozen=True):
-    """A request to define an agent role, and where the role's claims will be logged.
+    """A `DefineRole` request, plus a flag that says where task claims are logged.
 
-    `is_local` is True if claims are logged in the store's own tables, and False if on the Hedera network.
+    `is_local` is True for the store's own tables and False for the public Hedera network.
     """
 
     request: DefineRole
@@ -77,9 +77,9 @@ class RoleDefinition(Struct, frozen=True):
 def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]:
     """Create an agent role in a workspace, or update the given settings of an existing role.
 
-    Each role has a topic: a stream in the ordered log that records the claims on the role's tasks. The topic
-    cannot be changed later, because past claims are verified against it. For a new role, `topic_id` is
-    required if the log is on the Hedera network, and must be omitted if the log is in the store.
+    Claims on tasks that require the role are logged in the role's own message stream (topic). The topic
+    cannot be changed later. A new role needs a `topic_id` only if claims are logged on the public Hedera
+    network. Otherwise, omit it.
     """
     return (yield VerbStep(_DEFINE_ROLE, RoleDefinition(request, log.is_local)))
 
@@ -107,7 +107,9 @@ def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRo
         raise InvalidState("topic_id: a role's topic cannot be changed: define a new role instead")
     taken: RoleRow | None = tx.one("role_of_topic", topic_id=topic_id)
     if taken is not None and (taken.workspace_id, taken.role_id) != (request.workspace_id, request.role_id):
-        raise IdempotencyConflict("topic_id: the topic is already used by another role")
+        raise IdempotencyConflict(
+            "topic_id: the topic is already used by another role: give each role its own topic"
+        )
     if before is None and definition.is_local != (topic_id == local_topic):
         raise InvalidRequest(f"topic_id: {_TOPIC_NOT_ALLOWED if definition.is_local else _TOPIC_REQUIRED}")
     accounts = [] if before is None else workspace_views.names(before.accounts)
@@ -123,10 +125,10 @@ def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRo
 
 
 def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AssignQueue) -> WorkspaceQueue:
-    """Permanently assign a queue to a workspace. Only the workspace's keys and admins can then see the queue.
+    """Permanently assign a queue to a workspace (tenant), hiding the queue from other tenants.
 
-    The queue must exist and must never have contained a task. A workspace's agents claim tasks by role, and
-    tasks added before the assignment would have no role.
+    Admin keys can still see the queue. The queue must exist and must never have had a task, because every
+    task in a workspace needs a required role.
     """
     grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
@@ -135,7 +137,7 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
     if queue.workspace_id not in (None, request.workspace_id):
         raise InvalidState("the queue belongs to another workspace")
     if queue.workspace_id is None and tx.one("has_tasks", queue=queue.queue).value:
-        raise InvalidState("the queue was already used for tasks: define a new queue for the workspace")
+        raise InvalidState("only a queue that has never had a task can join a workspace: define a new queue")
     runtime.reach("assign_queue.read")
     if queue.workspace_id == request.workspace_id:
         return assignment

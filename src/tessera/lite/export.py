@@ -1,4 +1,4 @@
-"""Operations that export claim messages and workspace secrets, so auditors can verify claims."""
+"""Operations that export the claim log, and the secret needed to read it, for auditors."""
 
 from __future__ import annotations
 
@@ -18,12 +18,13 @@ from tessera.storage.port import Transaction
 
 
 def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
-    """List the log messages that record the claims on an agent role's tasks.
+    """Return a page of a role's claim log, which records who tried to claim which task.
 
-    The page starts after the sequence number `after`. Messages have the format of Hedera's public read API (a
-    mirror node). They reveal how busy a workspace is, so reading them requires an API key of that workspace
-    or an admin key. Fails with `unavailable` if the messages are on the Hedera network and the service is not
-    configured to use Hedera.
+    The page starts after the sequence number `after`. Requires an admin key or a key of the role's workspace.
+    Fails with `unavailable` if the log is on the public Hedera network and the service is not configured for
+    Hedera.
+
+    Messages have the same format as in Hedera's REST API.
     """
     topic, is_local = yield ReadStep(_TOPIC, request)
     rows = yield from require_log(log, is_local).read(topic.topic_id, request.after, request.limit)
@@ -57,7 +58,7 @@ def topic_of_role(
 def workspace_secret(
     tx: Transaction, runtime: Runtime, caller: Caller, request: WorkspaceRef
 ) -> WorkspaceSecret:
-    """Return the secret used to hash a workspace's ids before they are written to the log.
+    """Return the secret used to hash task, agent and other ids in a workspace's claim log.
 
     Anyone who has the secret can link the hashes to ids. Only the store's owner can read the secret, and only
     on the store's machine.

@@ -5,7 +5,7 @@ whether a message arrived, the message is looked up, and is never resent as a ne
 receipt provides the sequence number and running hash. The mirror node provides the consensus time a few
 seconds later.
 
-The SDK makes one attempt at a time, and its errors are replaced because they can contain private keys.
+Retries happen here, not in Hedera's SDK.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ class HederaLog:
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
         """Append a claim message to a Hedera topic, and wait until the message can be read back.
 
-        Return `(proof, messages)`. `proof` gives the new message's position in the topic. `messages` runs
-        from sequence number `after + 1` through the new message, and is None if the wait times out.
+        Return `(proof, messages)`: the new message's position, and the topic's messages from number `after +
+        1` through the new one. On timeout, `messages` is None.
         """
         proof = yield from self.append(topic_id, message)
         return proof, (yield from wait_for_rows(self, topic_id, after, proof.sequence_number))
@@ -94,12 +94,15 @@ class HederaLog:
             return _proof(topic_id, signed, row.sequence_number, row.running_hash, row.consensus_timestamp)
         if placed is not None:
             return _proof(topic_id, signed, placed.sequence_number, placed.running_hash, None)
-        raise Unavailable("the network did not confirm whether it accepted the claim message")
+        raise Unavailable(
+            "Hedera did not confirm whether it accepted the claim: retry with the same idempotency key"
+        )
 
     def _send(self, signed: Signed) -> Placed | None:
-        """Send a message, retrying until it is accepted, and return its position.
+        """Send a message to Hedera, with retries, and return its position in the topic.
 
-        Returns None if the message may have been accepted but there is no receipt.
+        Return None if the outcome is unknown. Raises `Unavailable` if the message was definitely not
+        accepted.
         """
         uncertain = False
         for attempt, _ in enumerate(self._attempts()):
@@ -107,7 +110,7 @@ class HederaLog:
             if outcome is Outcome.REJECTED:
                 if uncertain:  # this may be a rejected duplicate of an earlier attempt that was accepted
                     return self._network.placed(signed)
-                raise Unavailable(f"the network rejected the claim message: {status}", definite=True)
+                raise Unavailable(f"the Hedera network rejected the claim message: {status}", definite=True)
             if outcome is Outcome.ACCEPTED:
                 return self._network.placed(signed)
             if outcome is Outcome.UNKNOWN:
@@ -115,7 +118,7 @@ class HederaLog:
                 uncertain = True
         if uncertain:
             return self._network.placed(signed)
-        raise Unavailable("the network is not accepting messages: try again later", definite=True)
+        raise Unavailable("the Hedera network is not accepting messages: try again later", definite=True)
 
     def _find_on_mirror(
         self, topic_id: str, message: bytes, signed: Signed, placed: Placed | None
@@ -139,7 +142,10 @@ class HederaLog:
                         return row
                     log.error("topic %s: node and mirror disagree on row %d", topic_id, row.sequence_number)
                 elif placed is not None and row.sequence_number == placed.sequence_number:
-                    raise Unavailable("the mirror node and the network's receipt disagree about this message")
+                    raise Unavailable(
+                        "Hedera's receipt and the mirror node disagree about which message is at this "
+                        "claim's position: check that TESSERA_LITE_MIRROR serves the same network"
+                    )
         return None
 
     def _attempts(self) -> Iterator[None]:

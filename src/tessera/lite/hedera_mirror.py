@@ -1,6 +1,6 @@
-"""A client for a Hedera mirror node's REST API.
+"""A client for a mirror node, the REST API for reading the public Hedera ledger.
 
-This API is the only source that provides both a message's content and the account that paid for it.
+This API provides both a message's content and the account that sent it.
 """
 
 from __future__ import annotations
@@ -43,7 +43,11 @@ def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[Topic
         if not page:
             break
         if page[-1].sequence_number <= after:
-            raise Unavailable("the mirror node returned the same page of messages again", definite=True)
+            raise Unavailable(
+                "cannot read the topic: the Hedera mirror node returned the same page instead of the "
+                "next one",
+                definite=True,
+            )
         consecutive = [row for number, row in enumerate(page, after + 1) if row.sequence_number == number]
         rows += consecutive
         after += len(consecutive)
@@ -57,7 +61,7 @@ class Mirror:
 
     def __init__(self, url: str) -> None:
         if not url.startswith(("http://", "https://")):
-            raise InvalidRequest("the mirror node's URL must start with http:// or https://")
+            raise InvalidRequest("the Hedera mirror node's URL must start with http:// or https://")
         transport = httpx.HTTPTransport(verify=url.startswith("https:"), proxy=proxy_for(url))
         self._client = httpx.Client(base_url=url.rstrip("/"), timeout=SECONDS_MAX, transport=transport)
 
@@ -88,21 +92,23 @@ class Mirror:
             response = self._client.get(f"/api/v1/topics/{topic_id}/messages", params=query)
         except (httpx.HTTPError, httpx.InvalidURL) as error:
             raise Unavailable(
-                f"could not reach the mirror node ({type(error).__name__})", definite=True
+                f"could not reach the Hedera mirror node ({type(error).__name__})", definite=True
             ) from error
         if response.status_code == _NOT_FOUND:
             return []
         if response.status_code != httpx.codes.OK:
-            raise Unavailable(f"the mirror node returned HTTP {response.status_code}", definite=True)
+            raise Unavailable(f"the Hedera mirror node returned HTTP {response.status_code}", definite=True)
         try:
             rows = _DECODER.decode(response.content).messages
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise Unavailable("the mirror node returned an invalid response", definite=True) from error
+            raise Unavailable(
+                "the Hedera mirror node returned an invalid response: check the mirror's URL", definite=True
+            ) from error
         return rows
 
 
 class MirrorLog:
-    """A read-only `OrderedLog` on a mirror node, which lets `verify` run without an account or key."""
+    """A read-only `OrderedLog` for auditing claims on Hedera without an account or private key."""
 
     is_local = False
     contests = CONTESTS_PER_CLAIM
@@ -129,10 +135,9 @@ class MirrorLog:
         raise InvalidRequest("cannot create a topic: a mirror node is read-only")
 
     def payer(self) -> Operation[str]:
-        """Return the id of the account whose messages are trusted by default.
+        """Return the id of the account that is expected to have sent the logged claims.
 
-        This is the `account` given to the constructor. If that was None, it is the id derived from the
-        store's id.
+        This is `account` if one was configured, and otherwise the store's own account id.
         """
         if self._account is not None:
             return self._account

@@ -49,7 +49,7 @@ logging.getLogger("hiero_sdk_python").addHandler(logging.NullHandler())  # keeps
 
 
 class Outcome(enum.Enum):
-    """The outcome of one attempt to send a message."""
+    """The outcome of one attempt to send a message to a Hedera node."""
 
     ACCEPTED = "taken"
     LATER = "later"  # not accepted; can be retried
@@ -58,9 +58,9 @@ class Outcome(enum.Enum):
 
 
 class Signed(Struct, frozen=True):
-    """A signed message, ready to send.
+    """A message that is signed and ready to send to the Hedera network.
 
-    The network treats every copy as the same transaction, even if the message is resent to a different node.
+    Resending is safe: Hedera accepts the message at most once, even through different nodes.
     """
 
     for_nodes: list[Any]  # a copy of the transaction signed for each node
@@ -69,7 +69,7 @@ class Signed(Struct, frozen=True):
 
 
 class Placed(Struct, frozen=True):
-    """A message's position in its topic, from the network's receipt."""
+    """The position that Hedera assigned to a message in its topic (message stream)."""
 
     sequence_number: int
     running_hash: bytes
@@ -107,10 +107,9 @@ class Network:
         self._opened: Future[Any] | None = None
 
     def sign(self, topic_id: str, message: bytes) -> Signed:
-        """Sign a message for sending.
+        """Sign a message once for each Hedera node that it may be sent to.
 
-        If the network is unreachable, raises `Unavailable` with `definite=True`, which tells the caller that
-        nothing was sent.
+        Raises `Unavailable` if the list of nodes cannot be loaded. Nothing has been sent in that case.
         """
         client = self._client()
         first = self._message(topic_id, message).freeze_with(client)
@@ -161,10 +160,10 @@ class Network:
         return Outcome.ACCEPTED, "OK"
 
     def placed(self, signed: Signed) -> Placed | None:
-        """Wait for a message's receipt and return the message's position in the topic, or None on timeout.
+        """Wait for Hedera to confirm a sent message, and return the message's position.
 
-        If the transaction reached consensus but failed, raises `Unavailable` with `definite=True`, which
-        tells the caller that the message is not in the topic.
+        Return None if no confirmation arrives. Raises `Unavailable` with `definite=True` if Hedera rejected
+        the message.
         """
         query = TransactionGetReceiptQuery().set_transaction_id(signed.for_nodes[0].transaction_id)
         query.set_validate_status(True).set_grpc_deadline(ATTEMPT_SECONDS)
@@ -176,7 +175,7 @@ class Network:
             if error.status in (ResponseCode.RECEIPT_NOT_FOUND, ResponseCode.UNKNOWN):
                 return None
             raise Unavailable(
-                f"the network rejected the claim message: {error.status.name}", definite=True
+                f"the Hedera network rejected the claim message: {error.status.name}", definite=True
             ) from error
         except Exception:  # no other error proves that the message was not accepted
             return None
@@ -185,15 +184,16 @@ class Network:
     def create_topic(self) -> str:
         """Create a Hedera topic and return its id.
 
-        Only the constructor's `submit_key` (by default `key`) can write to the topic. No memo is set, because
-        memos are public.
+        Only this connection's submit key can write to the topic. The topic has no memo, because memos are
+        public.
         """
         transaction = TopicCreateTransaction(submit_key=self._submit_key.public_key())
         try:
             receipt = transaction.execute(self._client(), validate_status=True)
         except Exception as error:
             raise Unavailable(
-                f"the network did not confirm that the topic was created ({type(error).__name__})"
+                f"the Hedera network did not confirm that the topic was created ({type(error).__name__}): "
+                "try again, which may create a second topic"
             ) from error
         return str(receipt.topic_id)
 
@@ -219,7 +219,8 @@ class Network:
             return opened.result(ATTEMPT_SECONDS)
         except TimeoutError:
             raise Unavailable(
-                "the network's nodes are still being looked up: try again in a few seconds", definite=True
+                "the Hedera network's nodes are still being looked up: try again in a few seconds",
+                definite=True,
             ) from None
 
     def _open_into(self, opened: Future[Any]) -> None:
@@ -240,7 +241,9 @@ class Network:
             client.logger.set_level(LogLevel.DISABLED)  # Tessera logs the relevant errors itself
             return client.set_operator(AccountId.from_string(self.account), self._key)
         except Exception as error:
-            raise Unavailable(f"cannot reach the network ({type(error).__name__})", definite=True) from error
+            raise Unavailable(
+                f"cannot reach the Hedera network ({type(error).__name__})", definite=True
+            ) from error
 
 
 def _close(opened: Future[Any]) -> None:

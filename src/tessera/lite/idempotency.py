@@ -30,7 +30,7 @@ _DIFFERENT_OPTIONS = Rejected("idempotency_conflict", retryable=False)
 
 
 class ClaimTarget(Struct, frozen=True):
-    """The target of a claim: a workspace's queue, or one task in it."""
+    """What an agent asked to claim: any task in a queue, or one specific task."""
 
     queue: QueueRow
     workspace_id: str
@@ -38,7 +38,7 @@ class ClaimTarget(Struct, frozen=True):
 
     @property
     def scope(self) -> str:
-        """The queue or task being claimed, as a string. Idempotency keys are unique per agent and scope."""
+        """The namespace of the agent's idempotency key: `queue:NAME` or `task:ID`."""
         return f"queue:{self.queue.name}" if self.task is None else f"task:{self.task.task_id}"
 
 
@@ -62,11 +62,10 @@ def previous_response(
 ) -> ClaimAnswer | Pending | None:
     """Look up a request's idempotency key, and return the stored response if there is one.
 
-    Returns `Pending` if a claim with the same key is in progress, or None if the new claim should proceed.
+    Return `Pending` if a claim with the same key is in progress, or None if the new claim should proceed.
 
-    One request may try several tasks in turn, because other agents can take a task first. `last` is the id of
-    the claim from this request's previous try, if any. It keeps the next try from being mistaken for a
-    repeated request.
+    A request that loses one task to another agent tries again with the same key. Pass the id of the lost
+    claim as `last`, so that the new try is not treated as a duplicate.
     """
     row: RequestRow | None = tx.one(
         "request_keyed",
@@ -116,7 +115,7 @@ def save_response(
 ) -> None:
     """Store the response to a claim that got no lease, so that a repeated request gets the same response.
 
-    A rejection is kept for a day. Any other response is kept for its `retry_after_seconds`.
+    `Rejected` is kept for a day. `NoTasks` and `Missed` are kept for their `retry_after_seconds`.
     """
     seconds = CLAIM_REPLAY_SECONDS if isinstance(answer, Rejected) else answer.retry_after_seconds
     save_request(

@@ -1,8 +1,8 @@
-"""An ordered log in the store's own tables, with the same message format and running hash as Hedera.
+"""An append-only log of task claims, kept in the store's own tables.
 
-The log orders the appends of all processes that use the store. Unlike a public log, it could be rewritten by
-the store's operator. Only someone who saved an earlier running hash can detect such a change, so the log
-proves nothing to anyone else.
+The message format and hash chain match those of the public Hedera ledger, so the same tools verify both.
+Unlike on Hedera, the store's operator could rewrite the log. To detect that, an auditor must have saved an
+earlier hash.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ MICROSECOND_NS: Final = 1_000
 
 
 class LocalLog:
-    """An `OrderedLog` kept in the store's own tables.
+    """An append-only log of task claims, kept in the store's own tables.
 
-    Instances have no state: each method uses the store that runs the calling operation.
+    The class holds no connection. Its methods yield database steps for the caller to run.
     """
 
     is_local = True
@@ -47,11 +47,11 @@ class LocalLog:
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
         """Append a claim message to a topic, and read back the messages that lead up to it.
 
-        Return `(proof, messages)`. `proof` gives the new message's position in the topic. `messages` runs
-        from sequence number `after + 1` through the new message.
+        Return `(proof, messages)`: the new message's position, and the topic's messages from number `after +
+        1` through the new one.
 
-        The append and the read normally share one transaction. More than `ROWS_PER_APPEND_MAX` earlier
-        messages are read after the transaction instead, so that other writes are not delayed.
+        If there are more than `ROWS_PER_APPEND_MAX` messages to read, they are read after the write
+        transaction, so that other writes are not delayed.
         """
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))
@@ -65,14 +65,15 @@ class LocalLog:
         return (yield ReadStep(_READ, ReadTopic(topic_id, after, limit)))
 
     def payer(self) -> Operation[str]:
-        """Return the Hedera-style account id that marks this store as the sender of its messages."""
+        """Return this store's account id (`0.0.N`), which the log records as each claim's sender."""
         return (yield ReadStep(_PAYER, Nothing()))
 
     def make_topic(self) -> Operation[str]:
         """Raise `InvalidRequest`, because local topics are created automatically on the first append."""
         yield from ()
         raise InvalidRequest(
-            "the local log creates topics automatically: for Hedera, set TESSERA_LITE_LOG=hedera"
+            "cannot create a topic, because the local log creates topics automatically: to create one on "
+            "Hedera, set TESSERA_LITE_LOG=hedera"
         )
 
     def close(self) -> None:
@@ -82,8 +83,8 @@ class LocalLog:
 def append_message(tx: Transaction, runtime: Runtime, caller: Caller, request: AppendMessage) -> AppendResult:
     """Append a message to a topic, creating the topic if needed.
 
-    The message's timestamp (`consensus_timestamp`) is normally the transaction's time. As on Hedera,
-    timestamps must increase across all topics, so each is at least one nanosecond after the previous one.
+    The message's timestamp (`consensus_timestamp`) is normally the transaction's time. Timestamps must
+    increase across all topics, so each is at least one nanosecond after the previous one.
     """
     (result,) = append_messages(tx, runtime, [(caller, request)])
     return result
@@ -122,9 +123,9 @@ class _Placed(TopicMessageRow, frozen=True):
 
 
 class _TopicTail:
-    """The in-memory state of one topic during a batch of appends.
+    """The in-memory state of one topic (message stream) during a batch of appends.
 
-    It holds the latest sequence number and running hash, and the recent messages that the requests asked for.
+    It holds the latest sequence number and running hash, and the recent messages to return to the callers.
     """
 
     def __init__(self, tx: Transaction, topic_id: str, requests: Sequence[AppendMessage]) -> None:
@@ -186,7 +187,7 @@ def read_topic(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
 
 
 def own_account(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> str:
-    """Return the Hedera-style account id that marks this store as the sender of its log messages."""
+    """Return this store's account id (`0.0.N`), which the log records as each claim's sender."""
     return account_of(tx.one("own_id").value)
 
 

@@ -21,9 +21,9 @@ class Break(Struct, frozen=True):
 
 
 class Chain:
-    """A verifier for a topic's hash chain.
+    """Verifies that each message in a stream is linked by its hash to the previous message.
 
-    It stores the sequence number, running hash and consensus time of the last row that passed verification.
+    It keeps the sequence number, hash and timestamp of the last valid message.
     """
 
     __slots__ = ("_topic", "consensus_ns", "running_hash", "sequence_number", "topic_id")

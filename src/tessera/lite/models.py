@@ -1,4 +1,4 @@
-"""Request and response models for workspaces, their agents' claims and the ordered log."""
+"""Request and response models for workspaces (tenants), task claims and the claim log."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ ClaimState = Literal["reserved", "claimed", "missed", "void"]
 
 
 class DefineWorkspace(Model, frozen=True):
-    """A request to create or rename a workspace."""
+    """A request to create or rename a workspace: a tenant with its own agents and queues."""
 
     workspace_id: WorkspaceId
     name: Label
@@ -62,7 +62,7 @@ class Workspace(Answer, frozen=True):
 
 
 class Workspaces(Answer, frozen=True):
-    """A page of the workspaces that the caller can see, sorted by id.
+    """A page of the workspaces (tenants) that the caller can see, sorted by id.
 
     `next` is the cursor for the next page, or null on the last page.
     """
@@ -80,9 +80,9 @@ class WorkspaceRef(Model, frozen=True):
 class DefineRole(Model, frozen=True):
     """A request to create or update a role. Omitted fields stay unchanged.
 
-    `topic_id` is the topic (message stream) on the Hedera network that records the claims on the role's
-    tasks. Omit it if claims are logged in the store itself. `accounts` lists the Hedera accounts whose
-    messages are trusted in that topic. By default, only the store's own account is trusted.
+    Task claims can be logged on the public Hedera network for auditing. In that case, `topic_id` names the
+    role's message stream there. Otherwise, omit it. `accounts` lists the senders whose claims count. By
+    default, only the store's own account is trusted.
 
     `lease_seconds` is the default lease duration for the role's claims. If it is null, the queue's setting
     applies.
@@ -99,7 +99,7 @@ class DefineRole(Model, frozen=True):
 class Role(Answer, frozen=True):
     """A role that a workspace's agents can have and that its tasks can require.
 
-    `topic_id` identifies the stream of log messages that records the claims on the role's tasks.
+    Each role has its own audit log of task claims, identified by `topic_id`.
     """
 
     workspace_id: str
@@ -111,7 +111,10 @@ class Role(Answer, frozen=True):
 
 
 class AssignQueue(Model, frozen=True):
-    """A request to assign a queue to a workspace. The queue must exist and must never have had a task."""
+    """A request to assign a queue to a workspace (tenant).
+
+    The queue must exist and must never have had a task.
+    """
 
     workspace_id: WorkspaceId
     queue_id: Name
@@ -198,7 +201,7 @@ class ClaimTask(_Attempt, frozen=True, kw_only=True):
 class Claimed(Answer, frozen=True, tag_field="status", tag="claimed"):
     """A successful claim, with the lease and the task's content.
 
-    `proof` locates the claim's message in the ordered log, so that third parties can verify the claim.
+    `proof` lets a third party look up the claim in the audit log and verify that it came first.
     """
 
     status: ClassVar[str] = "claimed"
@@ -238,7 +241,7 @@ class Missed(Answer, frozen=True, tag_field="status", tag="missed"):
 
 
 class Rejected(Answer, frozen=True, tag_field="status", tag="rejected"):
-    """The response when a claim is not permitted.
+    """The response when a claim request is refused. `reason` says why.
 
     If `retryable` is true, a later attempt may succeed. Give that attempt a new idempotency key, because the
     old key may return this rejection again.
@@ -269,7 +272,7 @@ class ListClaims(Model, frozen=True):
 
 
 class ClaimView(Answer, frozen=True):
-    """One attempt to claim a task. If the claim wins, its lease gets this `fencing_token`."""
+    """One attempt by an agent to claim a task. `fencing_token` is valid only if it succeeded."""
 
     claim_id: str
     workspace_id: str
@@ -295,7 +298,7 @@ class Claims(Answer, frozen=True):
 
 
 class Recovered(Answer, frozen=True):
-    """The number of interrupted claims that recovery finished, by outcome."""
+    """Counts of the claims that were interrupted, as by a crash, and are now resolved, by outcome."""
 
     claimed: int
     missed: int
@@ -308,11 +311,10 @@ AccountId = Annotated[str, Meta(pattern=names.ENTITY_PATTERN)]
 
 
 class Proof(Answer, frozen=True):
-    """The position of a task claim's message in the ordered log, for verifying the claim.
+    """The position and hash with which an auditor can find a task claim in the claim log.
 
-    The status changes from `pending` to `verified` once Tessera has read the message back and checked its
-    running hash (the log's hash chain). Until then, a `consensus_timestamp` from a Hedera network is
-    provisional.
+    `status` changes from `pending` to `verified` once Tessera has read the entry back and checked its hash.
+    Until then, `consensus_timestamp` is provisional.
     """
 
     status: Literal["pending", "verified"]
@@ -344,7 +346,7 @@ class ChunkInfo(Answer, frozen=True):
 
 
 class TopicMessage(Answer, frozen=True):
-    """One message in a topic (an append-only stream) of the ordered log that decides claims.
+    """One entry in the append-only log of task claims.
 
     The fields match those that the public Hedera ledger's REST API returns.
     """
@@ -371,7 +373,7 @@ class AppendMessage(Model, frozen=True):
 
 
 class ReadTopic(Model, frozen=True):
-    """A request for a topic's messages after a sequence number."""
+    """A request to read one stream (topic) of the claim log, after a sequence number."""
 
     topic_id: TopicId
     after: After = 0
@@ -393,7 +395,7 @@ class TopicMessages(Answer, frozen=True):
 
 
 class TopicRows(Model, frozen=True):
-    """A request for the log messages that record the claims on an agent role's tasks.
+    """A request for a page of a role's claim log, which records who tried to claim which task.
 
     `after` is the sequence number to start after. `workspace_id` is required if several workspaces have a
     role with this id.
@@ -406,14 +408,15 @@ class TopicRows(Model, frozen=True):
 
 
 class TopicVerified(Answer, frozen=True):
-    """The result of verifying one topic: the stream of log messages for an agent role's claims.
+    """The result of auditing one role's log of task claims (its topic).
 
-    `rows` counts the messages checked, and `claims` counts the stored claims checked. `contests` counts the
-    leases that were competed for in those messages. `unseen` counts the claims that Hedera's mirror node
-    (read API) does not show yet.
-
-    `finding` is the first problem found, if any. If the topic could not be read, `unread` says why. An unread
-    topic may still be valid.
+    Attributes:
+        rows: The number of log entries checked.
+        contests: The number of distinct leases that those entries asked for.
+        claims: The number of stored claims that were compared with the log.
+        unseen: The number of stored claims that are not visible on the Hedera network yet.
+        finding: The first problem found, if any.
+        unread: Why the log could not be read, if so. An unread log may still be valid.
     """
 
     topic_id: str
@@ -428,14 +431,14 @@ class TopicVerified(Answer, frozen=True):
 
 
 class TopicsVerified(Answer, frozen=True):
-    """The results of verifying topics. `ok` is true if every topic was read and has no problems."""
+    """The results of auditing the claim logs. `ok` is true if all were read and are valid."""
 
     ok: bool
     topics: list[TopicVerified]
 
 
 class WorkspaceSecret(Answer, frozen=True):
-    """The hex secret used to hash a workspace's ids before they are written to the log."""
+    """The hex secret used to hash task, agent and other ids in a workspace's claim log."""
 
     workspace_id: str
     secret: str

@@ -1,4 +1,4 @@
-"""Build the client that logs task claims on the public Hedera network, from the settings.
+"""Build the client that logs task claims on the public Hedera network.
 
 Network connections are opened on first use.
 """

@@ -24,20 +24,17 @@ AppendResult: TypeAlias = "tuple[Proof, list[TopicMessage] | None]"
 class OrderedLog(Protocol):
     """A set of topics: append-only message streams that all readers see in the same order.
 
-    The methods that do I/O are generators. Call them with `yield from` inside another `Operation`. No method
+    The methods that do I/O are generators. Call them with `yield from`. No method
     makes a network call during a transaction.
     """
 
     @property
     def is_local(self) -> bool:
-        """True if the log is kept in the store, where topics are created automatically."""
+        """True if claims are logged in the store's own tables, not on the Hedera network."""
 
     @property
     def contests(self) -> int:
-        """The maximum number of tasks that one `claim_next` call competes for before giving up.
-
-        Each try appends one message to the log.
-        """
+        """How many tasks one `claim_next` call tries if other agents keep claiming them first."""
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
         """Durably append a claim message, and return `(proof, messages)`.
@@ -67,10 +64,10 @@ class OrderedLog(Protocol):
         """
 
     def payer(self) -> Operation[str]:
-        """Return the id of the account under which this store appends messages.
+        """Return the account id that the log records as the sender of this store's claims.
 
-        Hedera calls this account the payer, because it pays a fee for each message. By default, claim
-        messages from other accounts are ignored.
+        The Hedera network calls the sender the payer. Claims from other senders do not count unless the role
+        lists them.
         """
 
 
@@ -85,12 +82,12 @@ class LazyLog:
 
     @property
     def is_local(self) -> bool:
-        """True if the log is kept in the store. Reading this property does not open the log."""
+        """True if claims are logged in the store's own tables. This reads only the settings."""
         return self._settings().lite_log == "local"
 
     @property
     def contests(self) -> int:
-        """The maximum number of tasks that one `claim_next` call competes for before giving up."""
+        """How many tasks one `claim_next` call tries if other agents keep claiming them first."""
         return self._settings().lite_contests
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
@@ -111,7 +108,7 @@ class LazyLog:
         return self._log().make_topic()
 
     def payer(self) -> Operation[str]:
-        """Return the id of the account under which this store appends messages."""
+        """Return the account id that the log records as the sender of this store's claims."""
         return self._log().payer()
 
     def close(self) -> None:
@@ -141,14 +138,15 @@ def rows_through(
 ) -> Operation[list[TopicMessage]]:
     """Return the messages numbered from `after + 1` to `sequence_number`, inclusive.
 
-    To determine who won a task, choose a range that starts at or before the first claim for that task. Raises
-    `Unavailable` if the log does not show all the messages yet.
+    Raises `Unavailable` if the log does not show all the messages yet.
     """
     rows: list[TopicMessage] = []
     while after < sequence_number:
         page = yield from log.read(topic_id, after, min(PAGE_MAX, sequence_number - after))
         if not page:
-            raise Unavailable("the claim message is not in the ordered log yet: try again in a few seconds")
+            raise Unavailable(
+                "the claim was sent but cannot be read back from the log yet: try again in a few seconds"
+            )
         rows += page
         after = page[-1].sequence_number
     return rows
@@ -157,7 +155,7 @@ def rows_through(
 def wait_for_rows(
     log: OrderedLog, topic_id: str, after: int, sequence_number: int
 ) -> Operation[list[TopicMessage] | None]:
-    """Poll `rows_through` until the log shows all the messages, or return None on timeout."""
+    """Wait for messages `after + 1` through `sequence_number` and return them. None on timeout."""
     for _ in range(CLAIM_POLLS_MAX):
         try:
             return (yield from rows_through(log, topic_id, after, sequence_number))

@@ -1,7 +1,7 @@
 """Finish task claims that were interrupted, for example by a crash.
 
-A workspace's agent claims a task by appending a message to an ordered log. Recovery reads that log to learn
-whether the message arrived and whether it was the first for the task.
+An agent claims a task by appending a message to a shared log, and the earliest message gets the task.
+Recovery reads the log to learn whether an interrupted claim arrived and came first.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ from tessera.storage.port import Transaction
 
 
 class InterruptedClaim(Struct, frozen=True):
-    """An agent's unfinished attempt to claim a task, with what is needed to find its log message.
+    """An agent's unfinished attempt to claim a task, with what is needed to look up its outcome.
 
     Attributes:
         claim: The stored claim, whose outcome has not been recorded.
-        accounts: The sender accounts whose log messages are trusted. If empty, only the store's own.
-        is_local: True if the log is in the store's tables, and False if it is on the Hedera network.
+        accounts: The senders whose entries in the claim log count. If empty, only this store's do.
+        is_local: True if the claim log is in the store, and False if it is on the Hedera network.
     """
 
     claim: ClaimRow
@@ -54,22 +54,21 @@ class InterruptedClaim(Struct, frozen=True):
 
 
 class RecoveryWork(Struct, frozen=True):
-    """Pending recovery work: the interrupted claims, and whether any idempotency records have expired."""
+    """What `recover_claims` has to clean up: unfinished claims and expired idempotency records."""
 
     claims: list[InterruptedClaim]
     has_expired_requests: bool
 
 
 def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
-    """Finish the task claims that were interrupted at least a minute ago.
+    """Resolve task claims that are still unfinished after a minute, for example after a crash.
 
-    If the ordered log shows that a claim won its task, the lease is granted. The agent can retrieve the lease
-    by retrying with the same idempotency key. If a claim's message never reached the log, the claim is
-    voided, and so are competing claims for the same lease. Claims logged on the Hedera network are skipped
-    unless Hedera is configured.
+    Agents claim a task by writing to a shared log, so the log shows each claim's outcome. A claim that came
+    first gets the lease, which the agent can fetch by retrying with the same idempotency key. A claim that
+    never arrived is voided, along with competing claims. Claims on the Hedera network are skipped unless
+    Hedera is configured.
 
-    This operation also deletes expired idempotency records, and checks each `pending` proof (a claim's
-    recorded position in the log) against the log.
+    This also deletes expired idempotency records and verifies proofs that are still `pending`.
     """
     work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
     outcomes: Counter[int] = Counter()
@@ -92,7 +91,7 @@ def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recov
 
 
 def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> RecoveryWork:
-    """Find interrupted claims, and check for expired idempotency records."""
+    """Find what `recover_claims` must clean up: unfinished claims and expired idempotency records."""
     grants.require_admin(caller)
     before = tx.now - CLAIM_STEPS_SECONDS * SECOND_US
     claims: list[ClaimRow] = tx.all("claims_left_behind", before=before, limit=CLAIMS_PER_RECOVERY_MAX)
@@ -118,10 +117,9 @@ def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
 
 
 def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:
-    """Read the log messages that decide whether `claim` was the first claim on its task.
+    """Read `log` up to the entry for `claim`, to see whether another agent claimed the task first.
 
-    Reading starts after `claim.after_sequence` and ends with the message sent for `claim`. If that message is
-    not in the log, read to the end of the topic.
+    Reading starts after `claim.after_sequence`. If `claim` has no entry, read to the end.
     """
     rows: list[TopicMessage] = []
     after = claim.after_sequence
@@ -135,18 +133,15 @@ def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Opera
 
 
 def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) -> bool:
-    """Return True if `row` holds the message that was sent for this claim.
-
-    An identical message from an untrusted account does not count.
-    """
+    """Return True if the log entry `row` matches `claim` and came from a `trusted` account."""
     return row.payer_account_id in trusted and row.message == claim.message.encode()
 
 
 def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
-    """Determine the outcome of `claim` from `rows`, the messages read from the ordered log.
+    """Work out from the log entries `rows` whether `claim` was the first claim on its task.
 
-    If the message sent for `claim` reached the log, it must be the last of `rows`. The result gives that
-    message's position and the id of the claim that won the task.
+    Pass the entries up to and including the one for `claim`. If the last entry is any other, `claim` is
+    treated as never logged.
     """
     message = decode(claim.message.encode())
     if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):
@@ -156,7 +151,7 @@ def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -
 
 
 def _proof(row: TopicMessage) -> Proof:
-    """Build a `Proof` that records a claim message's position in the ordered log.
+    """Build a `Proof` from the position and hash of the log entry `row`.
 
     The proof's status is `pending` until `verify_proofs` has checked it against the log's hash chain.
     """

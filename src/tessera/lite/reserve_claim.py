@@ -1,7 +1,7 @@
-"""The first step of claiming a workspace's task: check permissions and choose the task.
+"""The first step of a claim: check permissions and choose a task.
 
-The claim is stored as `reserved`. The next step appends a message to the ordered log, which decides between
-competing agents. Until then, nothing about the task is revealed to the caller.
+The claim is stored as `reserved`. The next step writes it to a shared log, where the earliest claim gets the
+task. The caller learns nothing about the task before that.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ _OTHER_LOG: Final = (
 
 
 class Reserve(Struct, frozen=True):
-    """The input of `reserve_claim`.
+    """An agent's claim request, with the tasks that it has tried so far.
 
-    One claim request may try several tasks in turn, with one reservation for each task.
+    If another agent gets a task first, the same request tries the next task.
 
     Attributes:
         request: The caller's request.
@@ -65,10 +65,10 @@ class Reserve(Struct, frozen=True):
 
 
 class Reserved(Struct, frozen=True):
-    """A stored claim on a task, whose message is ready to be appended to the ordered log.
+    """A claim that has chosen its task but has not been written to the claim log yet.
 
-    `task` is the keyed hash that stands for the task id in the log. `accounts` lists the sender accounts
-    whose log messages are trusted. If the list is empty, only this store's own messages are trusted.
+    `task` is the hashed task id, as it appears in the log. `accounts` lists the senders whose claims count.
+    If it is empty, only this store's claims do.
     """
 
     claim: ClaimRow
@@ -79,10 +79,10 @@ class Reserved(Struct, frozen=True):
 def reserve_claim(
     tx: Transaction, runtime: Runtime, caller: Caller, reserve: Reserve
 ) -> Reserved | Pending | ClaimAnswer:
-    """Reserve the first task that the agent is eligible for, or return a response without a task.
+    """Choose a task for the agent, and store the agent's intent to claim it.
 
-    A reservation does not lock the task. Other agents can still compete for the task, and the first valid
-    claim message in the log wins.
+    The task is not locked: whichever agent writes to the claim log first gets it. If there is nothing to
+    claim, return the response for the agent.
     """
     target = _resolve_target(tx, caller, reserve.request)
     if isinstance(target, Rejected):
@@ -130,9 +130,9 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
 def _decide(
     tx: Transaction, runtime: Runtime, caller: Caller, target: ClaimTarget, reserve: Reserve
 ) -> Reserved | NoTasks | Missed | Rejected:
-    """Check that the agent is active and eligible, then choose a task and build a claim on it.
+    """Check that the agent is active and eligible, choose a task, and return a reservation.
 
-    If there is no task for the agent, or the request is not allowed, return the response to send instead.
+    Return `Rejected` if the request is not allowed, and `NoTasks` or `Missed` if no task is available.
     """
     agent: AgentRow | None = tx.one(
         "agent_named", workspace_id=target.workspace_id, agent_id=reserve.request.agent_id
@@ -161,7 +161,7 @@ def _decide(
 def _candidate(
     tx: Transaction, target: ClaimTarget, agent: AgentRow, roles: frozenset[str], reserve: Reserve
 ) -> TaskRow | NoTasks | Missed | Rejected:
-    """Return the task to compete for, or the response that explains why there is none."""
+    """Return the task that the agent should try to claim, or a response that says why there is none."""
     capabilities = frozenset(names(agent.capabilities))
     if target.task is not None:
         required: RequirementRow = tx.one("requirement_numbered", requirement=target.task.requirement)
@@ -193,7 +193,7 @@ def _candidate(
 
 
 def _first_task(tx: Transaction, requirements: list[int], tried: tuple[int, ...]) -> TaskRow | None:
-    """Return the first ready task, preferring tasks that no other agent is competing for."""
+    """Return the next ready task. Tasks that another agent is already trying to claim come last."""
     if not requirements:
         return None
     statement, params = "heads_to_win", dict[str, object](requirements=json_text(requirements))
@@ -218,9 +218,9 @@ def _no_task(tx: Transaction, target: ClaimTarget, reserve: Reserve) -> NoTasks 
 def _build_claim(
     tx: Transaction, runtime: Runtime, caller: Caller, target: ClaimTarget, task: TaskRow, reserve: Reserve
 ) -> Reserved:
-    """Build a claim's database row and log message.
+    """Build the database row and the log entry for an attempt to claim `task`.
 
-    Both contain the fencing token that the task will have if this claim wins.
+    Both contain the fencing token that the lease will have if the attempt succeeds.
     """
     request = reserve.request
     required: RequirementRow = tx.one("requirement_numbered", requirement=task.requirement)

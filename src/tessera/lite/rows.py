@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class WorkspaceRow(Row, frozen=True):
-    """A workspace. `secret` is the hex key used to hash the workspace's ids for the log."""
+    """A workspace (tenant). `secret` is the hex key that hashes ids before claims are logged."""
 
     workspace_id: str
     name: str
@@ -38,8 +38,8 @@ class AgentRow(Row, frozen=True):
 class ClaimRow(Row, frozen=True):
     """One attempt by an agent to claim a task.
 
-    The fields from `sequence_number` onward locate the claim's message in the ordered log. They are None
-    until the message's position is recorded.
+    The fields from `sequence_number` onward locate the attempt in the audit log of claims. They are None
+    until that position is recorded.
     """
 
     claim_id: str
@@ -87,7 +87,7 @@ class RequestRow(Row, frozen=True):
 
 
 class TopicRow(Row, frozen=True):
-    """The latest state of a local topic, as needed to append the next message.
+    """The end of one stream (topic) in the store's claim log, as needed to append to it.
 
     `sequence_number` and `running_hash` describe the last message, and are None for a new topic.
     """
@@ -99,7 +99,7 @@ class TopicRow(Row, frozen=True):
 
 
 class TopicMessageRow(Row, frozen=True):
-    """One message in a local topic."""
+    """One entry in the store's append-only log of task claims."""
 
     sequence_number: int
     consensus_ns: int
@@ -109,9 +109,9 @@ class TopicMessageRow(Row, frozen=True):
 
 
 class RoleTopic(Row, frozen=True):
-    """An agent role and the topic (message stream) that logs the claims on the role's tasks.
+    """A role and the id of its claim log (topic).
 
-    `accounts` is a JSON array of the sender accounts whose messages are trusted in the topic.
+    `accounts` is a JSON array of the senders whose claims count.
     """
 
     topic_id: str
@@ -121,9 +121,9 @@ class RoleTopic(Row, frozen=True):
 
 
 class PlacedClaim(Row, frozen=True):
-    """A stored task claim, with the position of the message that recorded it in the ordered log.
+    """A stored task claim, with its position in the audit log of claims.
 
-    The row has all the values needed to rebuild that message and compare it with the log.
+    The row has all the values needed to rebuild the log entry and compare the two.
     """
 
     claim_id: str
@@ -145,7 +145,7 @@ class PlacedClaim(Row, frozen=True):
 
 
 class PendingProof(Row, frozen=True):
-    """A claim's recorded position in the ordered log, not yet checked against the log itself."""
+    """A task claim whose stored position and hash have not been checked against the claim log yet."""
 
     claim_id: str
     message: str
@@ -155,7 +155,7 @@ class PendingProof(Row, frozen=True):
 
 
 class VerifiedPlace(Row, frozen=True):
-    """The last verified message in a topic. The next verification can start after it."""
+    """The last entry of a claim log whose hash was verified. Verification resumes after it."""
 
     sequence_number: int
     consensus_timestamp: str

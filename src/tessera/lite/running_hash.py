@@ -1,4 +1,4 @@
-"""A topic's running hash (version 3), computed exactly as Hedera's nodes compute it.
+"""The hash chain of the claim log, identical to the Hedera ledger's running hash (version 3).
 
 Each message's hash covers the previous hash, so the latest hash reveals whether any earlier message was
 changed, removed or reordered. Nodes hash two byte arrays and ten numbers as serialized by Java's
@@ -39,10 +39,10 @@ def entity(name: str) -> Entity:
     if len(parts) != 3 or not all(
         part.isascii() and part.isdigit() and str(int(part)) == part for part in parts
     ):
-        raise ValueError("an entity id must be three numbers separated by dots")
+        raise ValueError("an account or topic id must be three numbers separated by dots")
     shard, realm, number = map(int, parts)
     if max(shard, realm, number) >= 1 << 63:
-        raise ValueError("each number in an entity id must fit in 63 bits")
+        raise ValueError("each number in an account or topic id must fit in 63 bits")
     return shard, realm, number
 
 

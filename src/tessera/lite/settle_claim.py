@@ -1,7 +1,6 @@
-"""The last step of claiming a workspace's task: grant the lease or record the loss.
+"""The last step of a claim: grant the lease, or record that the agent did not get the task.
 
-A claim wins if its message is the first for the task in the ordered log. The task's content is revealed only
-in this step's transaction or a later one.
+The agent whose claim was logged first gets the task. No agent sees the task's content before this step.
 """
 
 from __future__ import annotations
@@ -31,12 +30,12 @@ LossReason = Literal["lost", "gone", "unauthorized", "inactive_agent"]
 
 
 class Settle(Struct, frozen=True):
-    """The input of `settle_claim`.
+    """What the claim log showed about one agent's attempt to claim a task.
 
     Attributes:
         claim_id: The claim to finalize.
-        proof: The position of the claim's message in the log, or None if the message is known to be absent.
-        winner: The id of the claim that won the task according to the log, if any.
+        proof: The claim's position in the log, or None if the claim never reached the log.
+        winner: The id of the earliest valid claim on the task, if any.
     """
 
     claim_id: str
@@ -56,12 +55,11 @@ class Settled(Struct, frozen=True):
 
 
 def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
-    """Record a claim's outcome, and lease the task to the agent if the claim won.
+    """Record a claim's outcome, and lease the task to the agent if the claim was logged first.
 
-    A claim wins if its message is the first for the task in the ordered log. The winner gets no lease if, for
-    example, the queue was paused or the agent was deactivated meanwhile. In that case, or if the message
-    never reached the log, a task that is still ready gets a new fencing token. This voids all log messages
-    for the old token, so a late message cannot win the task.
+    Even the first claim gets no lease if, for example, the queue was paused meanwhile. In that case, or if
+    the claim never reached the log, the task's fencing token is incremented. Each claim names the token that
+    it expects, so all earlier claims become void and agents can compete again.
 
     A claim whose outcome is already recorded is left unchanged.
     """
@@ -108,7 +106,7 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
 def _loss_reason(
     tx: Transaction, claim: ClaimRow, task: TaskRow, queue: QueueRow, settle: Settle, is_wanted: bool
 ) -> LossReason | None:
-    """Return the reason why a claim gets no lease, or None if it gets one."""
+    """Return why the agent must not get the task it claimed, or None if it may have the lease."""
     if settle.proof is None or settle.winner != claim.claim_id:
         return "lost"
     if not is_wanted or task.due is not None or queue.paused:
@@ -134,7 +132,7 @@ def _request(tx: Transaction, claim: ClaimRow) -> RequestRow | None:
 
 
 def _settled(claim: ClaimRow, state: int, now: int, proof: Proof | None, runtime: Runtime) -> ClaimRow:
-    """Return a copy of `claim` with its final `state` and the fields of `proof`, if given."""
+    """Return a copy of `claim` with its final `state` and, from `proof`, its position in the log."""
     after = replace(claim, state=state, settled_at=now)
     if proof is None:
         return after

@@ -1,4 +1,4 @@
-"""Check a topic page by page: verify the hash chain, and compare the messages with the stored claims.
+"""Audit a log of task claims: verify its hash chain and compare it with the stored claims.
 
 Each check returns a description of the first problem that it finds, or None.
 """
@@ -19,7 +19,10 @@ from tessera.lite.winner import Winners, claim_of
 
 
 class TopicCheck:
-    """The verification state of one topic. For each page in order, call `rows` and then `claims`."""
+    """An audit of one claim log (topic), which is read in pages.
+
+    For each page of log entries, call `rows` and then `claims`.
+    """
 
     def __init__(self, topic_id: str, trusted: Collection[str]) -> None:
         self.chain = Chain(topic_id)
@@ -47,7 +50,10 @@ class TopicCheck:
         return None
 
     def claims(self, claims: Sequence[PlacedClaim]) -> str | None:
-        """Compare stored claims with the current page's messages. Return the first problem, or None."""
+        """Compare stored claims with the log entries last passed to `rows`.
+
+        Return a description of the first problem, or None.
+        """
         for first, second in pairwise(claims):
             if first.sequence_number == second.sequence_number:
                 return (
@@ -75,9 +81,10 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that each claim that won a task in the current page of messages is also in the store.
+        """Check that the store has a record of each claim that the log shows as first for its task.
 
-        `known` holds the ids of the stored claims. Return a description of the first problem, or None.
+        Only the entries last passed to `rows` are checked. `known` holds the ids of the stored claims. Return
+        a description of the first problem, or None.
         """
         for claim_id in self.contested:
             if claim_id not in known:
@@ -105,7 +112,7 @@ class TopicCheck:
         return None
 
     def _expected_message(self, claim: PlacedClaim) -> LiteClaim:
-        """Rebuild, from a stored claim, the message that should be in the ordered log for that claim."""
+        """Build the log entry that a stored claim should have, for comparison with the real entry."""
         of = Commitments(bytes.fromhex(claim.secret)).of
         return LiteClaim(
             claim.claim_id,

@@ -1,7 +1,7 @@
-"""Determine whether a topic (a stream of claim messages) is kept in the store or on Hedera.
+"""Determine whether a claim log (topic) is in the store or on the public Hedera network.
 
-The answer comes from the topic's id, not from `TESSERA_LITE_LOG`. Otherwise, a process started without that
-setting would decide a Hedera topic's claims locally.
+The answer comes from the topic's id, not from `TESSERA_LITE_LOG`. A process started without that setting
+therefore cannot write a role's claims to the wrong log.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from tessera.lite.rows import TopicRow, WorkspaceRow
 from tessera.storage.port import Transaction
 
 _NETWORK_NOT_CONFIGURED: Final = (
-    "the role's topic is on a network, but the local log is configured: set TESSERA_LITE_LOG=hedera"
+    "the role's topic is on Hedera, but the local log is configured: set TESSERA_LITE_LOG=hedera"
 )
 
 
 def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: str) -> bool:
     """Return True if a topic (a stream of claim messages) is kept in the store, not on Hedera.
 
-    A topic is local if its id is the one derived from `role_id` and the workspace's secret key. A topic whose
-    messages are in the store also counts as local, in case that key has been altered.
+    Either of two signs is enough: `topic_id` is the id that the store would generate for this role, or the
+    store already holds messages for the topic.
     """
     workspace: WorkspaceRow = tx.one("workspace_named", workspace_id=workspace_id)
     if topic_id == Commitments(bytes.fromhex(workspace.secret)).topic(role_id):
@@ -34,9 +34,9 @@ def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: s
 
 
 def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
-    """Return the log that holds a topic: the store's own log if `topic_is_local`, otherwise `log`.
+    """Return `LOCAL`, the store's own claim log, if `topic_is_local`. Otherwise return `log`.
 
-    Return None if the topic is on Hedera but `log` is not a Hedera log.
+    Return None if a log on the Hedera network is needed but `log` is local.
     """
     if topic_is_local:
         return LOCAL

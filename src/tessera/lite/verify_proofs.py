@@ -1,7 +1,7 @@
-"""Verify pending proofs against the log.
+"""Confirm that stored task claims really appear in the claim log.
 
-A proof records where a claim's message is in the log. It is pending until the message has been read back and
-checked.
+Each claim is stored with a proof: the position and hash of its log entry. The proof is `pending` until that
+entry has been read back and checked.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ log = logging.getLogger("tessera.lite")
 
 
 class PendingProofs(Struct, frozen=True):
-    """A page of a topic's unverified proofs (the recorded log positions of claims).
+    """A page of stored claims that have not been checked against the claim log yet.
 
-    `start` is the last verified log position, where checking resumes.
+    `start` is the last verified log entry before them, from which hashes are recomputed.
     """
 
     proofs: list[PendingProof]
@@ -41,9 +41,9 @@ class PendingProofs(Struct, frozen=True):
 
 
 class ProofsAfter(Struct, frozen=True):
-    """A request for a topic's unverified proofs (the recorded log positions of claims).
+    """A request for the stored claims that have not been checked against a claim log yet.
 
-    Only proofs with a sequence number greater than `after` are wanted.
+    `after` is the position in the log to start after.
     """
 
     topic_id: str
@@ -51,17 +51,14 @@ class ProofsAfter(Struct, frozen=True):
 
 
 class VerifiedProof(Struct, frozen=True):
-    """A task claim whose message was found at the recorded position in the ordered log.
-
-    `consensus_timestamp` is that message's timestamp in the log.
-    """
+    """A stored claim that matches its entry in the claim log, with that entry's timestamp."""
 
     claim_id: str
     consensus_timestamp: str
 
 
 def verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
-    """Check the unverified proofs (the recorded log positions of claims) against `ordered_log`.
+    """Check that each unverified task claim appears in `ordered_log` where its proof says.
 
     Return how many proofs were confirmed. The log's hash chain is checked from the last verified position.
     Messages that cannot be read yet are left for the next run. A proof that does not match is reported as an
@@ -96,7 +93,7 @@ def _verify_topic(topic_id: str, ordered_log: OrderedLog) -> Operation[int]:
 def _check_proofs(
     chain: Chain, proofs: list[PendingProof], ordered_log: OrderedLog
 ) -> Operation[tuple[list[VerifiedProof], bool]]:
-    """Verify a topic's hash chain up to the last of `proofs`, and return `(matching, is_complete)`.
+    """Compare `proofs` with the claim log's entries and hashes. Return `(matching, is_complete)`.
 
     `matching` lists the proofs that agree with the log. `is_complete` is False if verification stopped early,
     because messages are not available yet or the chain is broken.
@@ -120,7 +117,10 @@ def _check_proofs(
 
 
 def _matches(proof: PendingProof, row: TopicMessage) -> bool:
-    """Return True if a proof matches its message in the log. Logs an error otherwise."""
+    """Return True if the log entry `row` has the content, hash and time stored in `proof`.
+
+    A mismatch is reported as an error.
+    """
     matches = (
         row.message == proof.message.encode()
         and row.running_hash == b64decode(proof.running_hash)
@@ -140,15 +140,16 @@ def _chain(topic_id: str, start: VerifiedPlace | None) -> Chain:
 
 
 def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[str]:
-    """List the ids of the topics with unverified proofs (the recorded log positions of claims)."""
+    """List the ids of the claim logs (topics) that have claims waiting to be verified."""
     grants.require_admin(caller)
     return [row.value for row in tx.all("topics_pending")]
 
 
 def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
-    """Return the next page of a topic's unverified proofs (the recorded log positions of claims).
+    """Return the next page of stored claims that have not been checked against a claim log yet.
 
-    The result also says where to resume checking: at the last verified message before that page.
+    The result includes the last verified log entry before them, because each hash depends on the previous
+    one.
     """
     grants.require_admin(caller)
     proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)

@@ -53,17 +53,17 @@ class LocatedTopic(Struct, frozen=True):
 def verify_topics(
     topic_id: str | None, log: OrderedLog, progress: ProgressCallback
 ) -> Operation[TopicsVerified]:
-    """Verify one topic (a stream of claim messages), or all topics if `topic_id` is None.
+    """Audit one log of task claims (a topic), or all of them if `topic_id` is None.
 
-    Each topic is replayed from its first message, to recompute the hash chain and find which agent claimed
-    each task first. The results are compared with the stored claims, and `progress` is called after each
-    page. Topics kept in the store are read from there, not from `log`.
+    Each log is replayed from the start, to check its hashes and find which agent claimed each task first. The
+    results are compared with the stored claims. `log` is used only for topics on the Hedera network.
+    `progress` is called after each batch of entries.
 
     Raises `NotFound` if `topic_id` is unknown.
     """
     topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
-        raise NotFound("no role uses this topic")
+        raise NotFound("no role uses this topic: check the topic id")
     found = []
     for located in topics:
         topic_log = log_for(log, located.is_local)
@@ -130,10 +130,10 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
 
 
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
-    """Check stored claims whose recorded positions lie past the last message read from the log.
+    """Check stored claims whose entries were not found in the log. Return `(not_yet_visible, problem)`.
 
-    Return `(len(claims), None)` if none of the claims has been verified before, since their messages may
-    still appear. Otherwise a message has been lost, so return `(0, description of the problem)`.
+    An unverified claim's entry may still appear, so such claims are only counted. If a verified claim's entry
+    is missing, the log has lost data, and `problem` says so.
     """
     for claim in claims:
         if claim.proof_status != PENDING:
@@ -157,7 +157,7 @@ def topics_to_verify(
 
 
 def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> TopicRow:
-    """Return the latest sequence number and running hash of a topic in the local log."""
+    """Return the position and hash of the last entry in one of the store's claim logs (topics)."""
     grants.require_admin(caller)
     return tx.one("topic_head", topic_id=request)
 
@@ -174,9 +174,9 @@ def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 def claims_placed(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SequenceRange
 ) -> list[PlacedClaim]:
-    """List the claims whose messages lie in a range of sequence numbers.
+    """List the stored claims within a range of positions in the claim log.
 
-    Each row includes the values needed to rebuild the claim's message.
+    Each row includes the values needed to rebuild the claim's log entry.
     """
     grants.require_admin(caller)
     return tx.all(

@@ -1,8 +1,8 @@
 """Determine which agent gets a task, using only the claim messages in the ordered log.
 
-Every reader of the log therefore reaches the same result. Claims compete if they have the same hashed task id
-and the same fencing token. A set of competing claims is called a contest. In each contest, the valid message
-with the lowest sequence number wins.
+Every reader of the log therefore reaches the same result. Each claim names a task and the fencing token of
+the lease that it wants. Claims compete if both are the same. A set of competing claims is called a contest.
+In each contest, the valid message with the lowest sequence number wins.
 
 A message is valid only if it comes from a trusted account, holds a well-formed claim and was not split into
 chunks by the Hedera network. It must also reach the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A
@@ -29,7 +29,7 @@ _LATE_NS = CLAIM_MESSAGE_SECONDS_MAX * SECOND_NS
 
 
 class Won(Struct, frozen=True, gc=False):
-    """A winning claim and its sequence number."""
+    """The earliest claim on a task, which gets the lease, and its position in the claim log."""
 
     claim: LiteClaim
     sequence_number: int
@@ -38,8 +38,8 @@ class Won(Struct, frozen=True, gc=False):
 def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
     """Decode a log message as an agent's claim on a task.
 
-    Return None if the message is malformed, was split into chunks, reached the log too late to count, or was
-    not sent by a `trusted` account.
+    Return None if the message is malformed, was split into chunks, or was not sent by a `trusted` account.
+    Also return None if it was logged more than `CLAIM_MESSAGE_SECONDS_MAX` after its creation.
     """
     if row.payer_account_id not in trusted:
         return None
@@ -50,7 +50,7 @@ def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
 
 
 class Winners:
-    """Tracks the earliest logged claim for each task and fencing token. That claim wins the task.
+    """Tracks which claim was logged first for each lease, identified by `(task, fencing_token)`.
 
     Claims can be added in any order and more than once.
     """
@@ -59,7 +59,7 @@ class Winners:
         self.found: dict[Contest, Won] = {}
 
     def see(self, sequence_number: int, claim: LiteClaim) -> bool:
-        """Record a valid claim. Return True if it is the earliest so far for its task and fencing token."""
+        """Record a valid claim. Return True unless an earlier claim asked for the same lease."""
         contest = (claim.task, claim.fencing_token)
         best = self.found.get(contest)
         if best is not None and best.sequence_number <= sequence_number:
@@ -69,10 +69,9 @@ class Winners:
 
 
 def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Contest, Won]:
-    """Return the winning claims in `rows`, keyed by hashed task id and fencing token.
+    """Return the earliest valid claim for each lease, keyed by `(hashed task id, fencing token)`.
 
-    The earliest valid claim wins. The rows may be unordered or repeated. Only messages sent by a `trusted`
-    account count.
+    The log entries in `rows` may be unordered or repeated. Entries from senders not in `trusted` are ignored.
     """
     tracker = Winners()
     for row in rows:
@@ -85,10 +84,10 @@ def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Cont
 def winner(
     rows: Iterable[TopicMessage], trusted: Collection[str], task: str, fencing_token: int
 ) -> Won | None:
-    """Return the claim that won `task`: the earliest valid claim with `fencing_token` in `rows`.
+    """Return the earliest claim in the log entries `rows` for `task` and `fencing_token`, or None.
 
-    Return None if there is no such claim. `task` is the hashed task id. `rows` holds messages from the
-    ordered log, and must include the earliest message for this task and token.
+    `task` is the hashed task id. Entries that are malformed, late or from a sender not in `trusted` are
+    ignored. `rows` must go back far enough to include the first claim.
     """
     commitment = task.encode()  # rows without this commitment need not be decoded
     return winners((row for row in rows if commitment in row.message), trusted).get((task, fencing_token))

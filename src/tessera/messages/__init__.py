@@ -22,7 +22,7 @@ def open(path: str | Path, *, runtime: Runtime | None = None, external: str | No
     Args:
         path: The catalog directory. It does not have to exist yet.
         runtime: The source of time and randomness. Defaults to the system's.
-        external: The name of a mailbox in the catalog that belongs to no agent. Messages to or from it are
+        external: The name of an extra mailbox for a test harness. Messages to or from it are
             delivered, but not recorded in the sender's history.
 
     Returns:

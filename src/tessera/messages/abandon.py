@@ -39,8 +39,8 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
 
     With `dry_run`, nothing is moved. A copy that was already delivered stays with the recipient.
 
-    Raises `NotFound` if no send is unfinished. Raises `InvalidState` if the message is already stored in
-    `sent/messages`, because the next send will then complete it. May also raise `LedgerDamaged` or
+    Raises `NotFound` if no send is unfinished. Raises `InvalidState` if the message was delivered and saved
+    as sent, so that only bookkeeping remains. The next send finishes that. May also raise `LedgerDamaged` or
     `Unavailable`.
     """
     try:
@@ -60,18 +60,18 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
     except FileNotFoundError as error:
         raise NotFound(f"agent {sender.agent.shown} has never sent anything") from error
     except OSError as error:
-        raise Unavailable(f"could not abandon the in-flight message: {error.strerror}") from error
+        raise Unavailable(f"could not abandon the interrupted send: {error.strerror}") from error
 
 
 def _in_flight(ledger: Ledger) -> Record:
     intent = ledger.intent()
     if intent.record is None:
-        raise NotFound("no message is in flight")
+        raise NotFound("nothing to abandon: no message is in flight")
     intent.require_consistent()
     if ledger.row(intent.record.filename) is not None:
         raise InvalidState(
             f"message {intent.record.filename} was already delivered, so it cannot be abandoned: "
-            "the next send will complete it"
+            "the next send will finish recording it"
         )
     return intent.record
 

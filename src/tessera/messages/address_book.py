@@ -1,7 +1,4 @@
-"""Access to the catalog, the directory that holds all agents and their mail.
-
-The catalog serves as the address book: it is used to look up agents and to open their directories.
-"""
+"""Look up agents and open their mailboxes in the catalog, the root directory of all mail."""
 
 from __future__ import annotations
 
@@ -24,9 +21,9 @@ SENT: Final = "sent"
 
 
 class Catalog:
-    """The open directory that holds all agents and their mail (the catalog).
+    """A handle on the catalog, the root directory of all agents and their mail.
 
-    The directory does not have to exist, and the constructor does not create it.
+    Creating the handle neither requires nor creates the directory.
     """
 
     def __init__(self, path: str | Path, runtime: Runtime) -> None:
@@ -81,7 +78,8 @@ class Catalog:
     def contested(self) -> legacy_identities.Contested:
         """Return the names that several agents shared before agents had unique ids.
 
-        The result maps each shared `<host>.<identity>` name to the ids that migration gave to those agents.
+        The result maps each shared name to the new ids that `migrate_ids` assigned to tell those agents
+        apart.
         """
         return legacy_identities.read(self.root)
 

@@ -38,7 +38,7 @@ class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def known_id(self) -> str:
-        """The agent's id, or `<host>.<identity>` if the agent has not been assigned an id yet."""
+        """The agent's id, or its older `<host>.<identity>` name if it was created before ids existed."""
         return self.id or self.legacy_identity
 
     @property

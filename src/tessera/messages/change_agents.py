@@ -1,4 +1,4 @@
-"""Operations that add, move and retire agents, and assign ids to legacy agents."""
+"""Operations that add, rename and retire agents, and give ids to agents that predate ids."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def add(catalog: Catalog, bus_address: str, name: str | None = None, id: str | N
 
 
 def move(catalog: Catalog, wanted: str, bus_address: str) -> Subject:
-    """Change an agent's address within its host, keeping its id, directory and history.
+    """Rename an agent, as from `laptop.ann` to `laptop.bob`, keeping its id and mail.
 
     Raises `InvalidRequest` for a different host, and may raise `NotFound`, `AmbiguousAgent`, `InvalidState`
     or `Unavailable`.
@@ -80,16 +80,16 @@ def retire(catalog: Catalog, wanted: str) -> Subject:
 def migrate_ids(catalog: Catalog) -> list[Subject]:
     """Assign an id to each agent that lacks one, and return the agents that changed.
 
-    The id is the agent's old name, `<host>.<identity>`. If a retired agent shares that name with an active
-    agent, the retired agent gets a UUIDv7 instead. These UUIDs are saved before any agent changes, so an
-    interrupted migration resumes with the same ids.
+    The id is normally the agent's name, `<host>.<identity>`. If a retired agent has the same name as an
+    active agent, the retired agent gets a UUIDv7 instead. The UUIDs are saved first, so an interrupted run
+    resumes with the same ids.
 
     Raises `AmbiguousAgent`, before writing anything, if it is unclear which agent keeps a shared name. May
     also raise `LedgerDamaged` or `Unavailable`.
     """
     with _locked(catalog) as (root, book):
         if book.faults:
-            raise LedgerDamaged(f"cannot migrate ids while an agent is unreadable: {book.faults[0]}")
+            raise LedgerDamaged(f"cannot migrate ids while an agent's file is unreadable: {book.faults[0]}")
         contested = legacy_identities.read(root)
         fresh = _fresh_ids(catalog, book, contested)
         known = {legacy: frozenset(ids) for legacy, ids in contested.items()}
@@ -112,7 +112,8 @@ def split(bus_address: str) -> tuple[str, str]:
     host, dot, address = bus_address.partition(".")
     if not (dot and naming.is_address(host) and naming.is_address(address)):
         raise InvalidRequest(
-            f"{bus_address!r} is not a valid HOST.ADDRESS: use dot-separated words of a-z, 0-9 and -"
+            f"{bus_address!r} is not a valid HOST.ADDRESS, such as laptop.reviewer: use dot-separated "
+            "words of a-z, 0-9 and -"
         )
     return host, address
 
@@ -137,7 +138,7 @@ def _require_free(book: Book, host: str, address: str, ignore: Subject | None = 
 
 
 def _identity(book: Book, host: str, address: str) -> str:
-    """Choose the name of a new agent's directory: `address`, plus a numeric suffix if that name is taken."""
+    """Choose a new agent's `identity`, which names its directory: `address`, or `address~2` if taken."""
     taken = {entry.folder for entry in book.subjects if entry.host_folder == host}
     taken |= {entry.agent.identity for entry in book.subjects if entry.agent.host == host}
     names = (address, *(f"{address}~{number}" for number in range(2, _DIRECTORIES_MAX)))
@@ -145,7 +146,7 @@ def _identity(book: Book, host: str, address: str) -> str:
 
 
 def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contested) -> dict[Subject, str]:
-    """Choose an id for each agent that lacks one, reusing ids recorded by an interrupted migration."""
+    """Choose an id for each agent that lacks one, reusing any that an interrupted run had chosen."""
     used = {entry.agent.id for entry in book.subjects if entry.agent.id is not None}
     fresh: dict[Subject, str] = {}
     for legacy in sorted({entry.agent.legacy_identity for entry in book.subjects if entry.agent.id is None}):
@@ -158,7 +159,10 @@ def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contes
         keepers = live or ([] if legacy in used or legacy in contested else unmigrated)
         if len(keepers) > 1 or (live and legacy in used):
             places = ", ".join(entry.place for entry in unmigrated)
-            raise AmbiguousAgent(f"cannot determine which agent keeps the id {legacy!r}: {places}")
+            raise AmbiguousAgent(
+                f"several agents are named {legacy!r}, and it is unclear which one should get that name "
+                f"as its id: {places}"
+            )
         keeper = next(iter(keepers), None)
         recorded = sorted(contested.get(legacy, frozenset()) - used)
         for subject in unmigrated:

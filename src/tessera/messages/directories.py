@@ -57,7 +57,7 @@ class Directory:
         os.close(self.fd)
 
     def where(self, name: str) -> str:
-        """Return the path of an entry, for use in messages."""
+        """Return the path of the entry `name`, for use in error messages."""
         return f"{self.path}/{name}"
 
     def sub(self, name: str, temps: Callable[[], str] | None = None) -> Directory:

@@ -6,7 +6,7 @@ from tessera.core.errors import TesseraError
 
 
 class LedgerDamaged(TesseraError):
-    """An agent's message files are missing, unexpected, substituted, corrupt or unreadable."""
+    """An agent's message files are missing, corrupt, unreadable or inconsistent with each other."""
 
     code, status, title, definite = "ledger_damaged", 409, "Ledger damaged", True
 
@@ -18,7 +18,7 @@ class MessageCollision(TesseraError):
 
 
 class PendingStuck(TesseraError):
-    """An interrupted send cannot be completed and blocks the sender's later messages."""
+    """This agent cannot send, because its previous send was interrupted and cannot be completed."""
 
     code, status, title, definite = "pending_stuck", 409, "Pending message stuck", True
 

@@ -1,7 +1,7 @@
-"""The external mailbox: an inbox that belongs to no agent, for a program that evaluates agents.
+"""The external mailbox, through which a test harness exchanges messages with agents.
 
-`TESSERA_EVAL_REQUESTER` sets its name. Messages to or from it are delivered normally, but are not recorded in
-the sender's history of sent messages. An evaluation therefore does not alter that history.
+`TESSERA_EVAL_REQUESTER` sets its name. Messages to or from it are delivered normally, but do not appear in
+any agent's list of sent messages.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tessera.messages.sending import Draft
 
 
 def is_mailbox_name(name: str) -> bool:
-    """Return True if `name` is a valid directory name for a mailbox that belongs to no agent.
+    """Return True if `name` is valid for the external mailbox, which test harnesses use.
 
     The name must be a single path component other than `agents`.
     """
@@ -26,19 +26,23 @@ def is_mailbox_name(name: str) -> bool:
 
 
 def open_boxes(catalog: Catalog, name: str) -> Boxes:
-    """Open the inbox and any archive of `name`, an external mailbox (one that belongs to no agent).
+    """Open the `inbox` and `archive` directories of the test harness's mailbox `name`.
 
     Raises `NotFound` if the inbox is missing. It is never created implicitly.
     """
     if not is_mailbox_name(name):
-        raise InvalidRequest(f"the external mailbox {name!r} is not a valid directory name")
+        raise InvalidRequest(
+            f"{name!r} cannot name the external mailbox: use a single directory name other than 'agents'"
+        )
     home = catalog.root.sub_or_none(name)
     if home is None:
-        raise NotFound(f"no external mailbox {name!r} in catalog {catalog.path}")
+        raise NotFound(
+            f"no external mailbox {name!r} in catalog {catalog.path}: create the directory {name}/inbox there"
+        )
     with home, ExitStack() as stack:
         inbox = home.sub_or_none(INBOX)
         if inbox is None:
-            raise NotFound(f"the external mailbox {name!r} has no inbox")
+            raise NotFound(f"the external mailbox {name!r} has no inbox: create an `inbox` directory in it")
         stack.enter_context(inbox)
         archive = home.sub_or_none(ARCHIVE)
         if archive is not None:
@@ -47,12 +51,12 @@ def open_boxes(catalog: Catalog, name: str) -> Boxes:
 
 
 def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draft) -> str:
-    """Deliver a message to or from the external mailbox (an inbox that belongs to no agent).
+    """Deliver a message between an agent and a test harness, and return the message's filename.
 
-    Pass that mailbox's name as `sender` or as `to`. Returns the message's filename.
+    For the harness, pass the name of its mailbox (`TESSERA_EVAL_REQUESTER`) as `sender` or `to`.
 
-    The message is not recorded in the sender's history, so duplicates cannot be detected. A draft with an
-    idempotency key therefore raises `InvalidRequest`. May also raise `NotFound` or `Unavailable`.
+    The message is not recorded as sent, so duplicates cannot be detected. A draft with an idempotency key
+    therefore raises `InvalidRequest`. May also raise `NotFound` or `Unavailable`.
     """
     draft.validate()
     if draft.idempotency_key is not None:
@@ -69,7 +73,9 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
                 boxes = stack.enter_context(open_boxes(catalog, to))
             return _deliver(catalog, boxes, _rendered(sender, draft))
     except OSError as error:
-        raise Unavailable(f"the message may not have been delivered: {error.strerror}") from error
+        raise Unavailable(
+            f"the message may not have been delivered ({error.strerror}): check the inbox before resending"
+        ) from error
 
 
 def _rendered(sender: Subject | str, draft: Draft) -> bytes:
@@ -98,4 +104,6 @@ def _deliver(catalog: Catalog, boxes: Boxes, content: bytes) -> str:
         except FileExistsError:
             continue
         return filename
-    raise Unavailable("no unused message filename was found; try again", definite=True)
+    raise Unavailable(
+        "the message was not sent, because no unused message filename was found: try again", definite=True
+    )

@@ -1,7 +1,6 @@
 """JSON output types for sent and received messages.
 
-The `Coverage` types say how complete an agent's list of sent messages is. A field set to `UNSET` is omitted
-from the JSON, whereas None is written as null.
+A field set to `UNSET` is omitted from the JSON, whereas None is written as null.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 
 class Unavailable(Struct, frozen=True, tag_field="_tag", tag="unavailable"):
-    """Marks a list of sent messages as unknown, because the agent has no sent-message ledger."""
+    """The `coverage` value for an agent whose sent messages have never been recorded."""
 
 
 class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
@@ -60,7 +59,11 @@ class SentMessageRow(Struct, frozen=True, rename=_NAMES):
 
 
 class SentMessages(Struct, frozen=True):
-    """The output of `sent --json`: an agent's sent messages, and how complete that list is."""
+    """The output of `sent --json`: an agent's sent messages.
+
+    `coverage` says when recording began, since earlier messages are not listed, and whether a send is
+    unfinished.
+    """
 
     coverage: Coverage
     messages: list[SentMessageRow]

@@ -1,11 +1,13 @@
-"""Read and validate an agent's sent-message ledger: the files in its `resources/sent` directory.
+"""Read and validate an agent's ledger, the tamper-evident record of the messages that it sent.
 
-- `index.json`: the ledger's start time, its message count and the newest entry of its hash chain
-- `active.json`: a pointer to the one message that is being sent
-- `pending/`: the record of the message that is being sent
-- `messages/`: the records of sent messages (called rows)
-- `commits/`: the hash chain's entries (called nodes), each linking a row to the previous entry
-- `keys/`: one file per idempotency key (called a receipt), mapping the key to a row
+The ledger is the agent's `resources/sent` directory:
+
+- `index.json`: the start time, the message count and the newest entry of the hash chain
+- `active.json`: the filename and hash of the message that is being sent
+- `pending/`: the content of the message that is being sent
+- `messages/`: one `Record` (or "row") per sent message
+- `commits/`: the hash chain, with one `Node` per sent message
+- `keys/`: one `Receipt` per idempotency key, which points to the message sent with that key
 """
 
 from __future__ import annotations
@@ -31,10 +33,10 @@ SUFFIX: Final = ".json"
 
 @dataclass(frozen=True, slots=True)
 class Intent:
-    """The two files that describe a message while it is being sent. Either may be absent.
+    """What is saved on disk about a send in progress, so that it can be resumed after a crash.
 
-    `record` is the message itself, from the `pending/` directory. `active` is the content of `active.json`,
-    which holds that message's filename and hash.
+    `record` is the message, read from `pending/`. `active` is its filename and hash, read from `active.json`.
+    Either is None if its file is absent.
     """
 
     active: Active | None = None
@@ -46,13 +48,15 @@ class Intent:
         return self.active is not None or self.record is not None
 
     def require_consistent(self) -> None:
-        """Check that the two files of an unfinished send describe the same message.
+        """Raise `LedgerDamaged` if `active.json` and the file in `pending/` describe different messages.
 
-        Raises `LedgerDamaged` if the filename or hash in `active` differs from that of `record`. Does nothing
-        if either is None.
+        Does nothing if either file is absent.
         """
         if self.active is not None and self.record is not None and self.active != as_active(self.record):
-            raise LedgerDamaged("active.json does not match the pending message")
+            raise LedgerDamaged(
+                "active.json does not match the pending message; restore the agent's resources/sent "
+                "directory from a backup"
+            )
 
 
 class Ledger:
@@ -88,7 +92,7 @@ class Ledger:
         return self._open[name]
 
     def made(self, name: str) -> Directory:
-        """Return the subdirectory `name`, which an earlier call to `make` has created and opened."""
+        """Return the ledger's open subdirectory `name`. Call `make` first."""
         return self._open[name]
 
     def index(self) -> Index | None:
@@ -106,10 +110,13 @@ class Ledger:
         Call this when `index.json` is missing, because a ledger without an index must be empty.
         """
         if self.intent().open or any(self.names(name) for name in (MESSAGES, COMMITS, KEYS)):
-            raise LedgerDamaged(f"the sent ledger has files but no index.json: {self.sent.path}")
+            raise LedgerDamaged(
+                f"the sent-message ledger has files but no index.json: {self.sent.path}; restore the "
+                "agent's resources/sent directory from a backup"
+            )
 
     def intent(self) -> Intent:
-        """Read the files of an unfinished send: `active.json` and at most one pending record.
+        """Read what an unfinished send has saved so far. The result is empty if there is none.
 
         Raises `LedgerDamaged` or `OSError`.
         """
@@ -118,24 +125,36 @@ class Ledger:
         active = None if raw is None else ledger_documents.parse(Active, raw, where)
         names = self.names(PENDING)
         if len(names) > 1:
-            raise LedgerDamaged(f"more than one message is pending: {self.sent.where(PENDING)}")
+            raise LedgerDamaged(
+                "more than one message is pending, but only one send can be in progress: "
+                f"{self.sent.where(PENDING)}; restore the agent's resources/sent directory from a backup"
+            )
         return Intent(active, self._pending(names[0]) if names else None)
 
     def _pending(self, name: str) -> Record:
         stem = _stem(name, "pending message")
         if not naming.is_digest(stem):
-            raise LedgerDamaged(f"invalid pending message digest {name!r}")
+            raise LedgerDamaged(
+                f"a file in pending/ is not named after a hash: {name!r}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         record = self._parsed(PENDING, name, Record, "pending message")
         assert record is not None
         if ledger_documents.digest(record) != stem:
-            raise LedgerDamaged(f"the pending message does not match its hash: {name}")
+            raise LedgerDamaged(
+                f"the pending message does not match its hash: {name}; restore the agent's resources/sent "
+                "directory from a backup"
+            )
         return record
 
     def row(self, filename: str) -> Record | None:
         """Return the stored record of a sent message, or None. Raises `LedgerDamaged` or `OSError`."""
         row = self._parsed(MESSAGES, filename + SUFFIX, Record, "sent record")
         if row is not None and row.filename != filename:
-            raise LedgerDamaged(f"a sent message does not match its file name: {filename}{SUFFIX}")
+            raise LedgerDamaged(
+                f"a sent message does not match its file name: {filename}{SUFFIX}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         return row
 
     def node(self, name: str) -> Node | None:
@@ -143,9 +162,12 @@ class Ledger:
 
         Raises `LedgerDamaged` or `OSError`.
         """
-        node = self._parsed(COMMITS, name + SUFFIX, Node, "ledger commit")
+        node = self._parsed(COMMITS, name + SUFFIX, Node, "hash chain entry")
         if node is not None and ledger_documents.digest(node) != name:
-            raise LedgerDamaged(f"a ledger commit does not match its file name: {name}{SUFFIX}")
+            raise LedgerDamaged(
+                f"a hash chain entry does not match its file name: {name}{SUFFIX}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         return node
 
     def receipt(self, name: str) -> Receipt | None:
@@ -155,7 +177,10 @@ class Ledger:
         """
         receipt = self._parsed(KEYS, name + SUFFIX, Receipt, "idempotency key file")
         if receipt is not None and ledger_documents.key_digest(receipt.to, receipt.key) != name:
-            raise LedgerDamaged(f"an idempotency key file does not match its name: {name}{SUFFIX}")
+            raise LedgerDamaged(
+                f"an idempotency key file does not match its name: {name}{SUFFIX}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         return receipt
 
     def names(self, directory: str) -> list[str]:
@@ -179,9 +204,15 @@ class Ledger:
             return None
         node = self.node(index.tip)
         if node is None:
-            raise LedgerDamaged(f"missing ledger commit {index.tip}")
+            raise LedgerDamaged(
+                f"missing hash chain entry {index.tip}; restore the agent's resources/sent directory from "
+                "a backup"
+            )
         if node.ordinal != index.count:
-            raise LedgerDamaged(f"a ledger commit is out of sequence: {index.tip}")
+            raise LedgerDamaged(
+                f"a hash chain entry is out of sequence: {index.tip}; restore the agent's resources/sent "
+                "directory from a backup"
+            )
         return node, self.committed_row(node)
 
     def committed_row(self, node: Node) -> Record:
@@ -191,9 +222,15 @@ class Ledger:
         """
         row = self.row(node.filename)
         if row is None:
-            raise LedgerDamaged(f"the ledger lists a missing message {node.filename}")
+            raise LedgerDamaged(
+                f"the sent-message ledger lists a missing message {node.filename}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         if ledger_documents.digest(row) != node.row_digest:
-            raise LedgerDamaged(f"a sent message does not match its hash in the ledger: {node.filename}")
+            raise LedgerDamaged(
+                f"a sent message does not match its hash in the ledger: {node.filename}; restore the "
+                "agent's resources/sent directory from a backup"
+            )
         return row
 
     def _parsed(
@@ -206,21 +243,27 @@ class Ledger:
 
 def _stem(name: str, label: str) -> str:
     if not name.endswith(SUFFIX):
-        raise LedgerDamaged(f"unexpected {label} entry {name!r}")
+        raise LedgerDamaged(
+            f"unexpected {label} entry {name!r}; restore the agent's resources/sent directory from a backup"
+        )
     return name.removesuffix(SUFFIX)
 
 
 def require_newest(record: Record, newest: Record | None) -> None:
     """Raise `LedgerDamaged` unless `record` equals `newest`, the most recently sent message.
 
-    Call this for a message that was sent but whose working copy is still in `pending/`. Every send first
-    cleans up after the previous one, so only the newest message can have such a leftover.
+    Call this when `record` was sent but its temporary copy is still on disk. Each send first cleans up after
+    the previous one, so only the newest message can have such a copy.
     """
     if newest is None or newest.filename != record.filename:
-        raise LedgerDamaged(f"active.json is missing for the committed message: {record.filename}")
+        raise LedgerDamaged(
+            f"active.json is missing for the sent message: {record.filename}; restore the agent's "
+            "resources/sent directory from a backup"
+        )
     if newest != record:
         raise LedgerDamaged(
-            f"the pending message does not match the ledger's latest entry: {record.filename}"
+            f"the pending message does not match the ledger's latest entry: {record.filename}; restore "
+            "the agent's resources/sent directory from a backup"
         )
 
 
@@ -235,7 +278,7 @@ def next_node(index: Index, record: Record) -> Node:
 
 
 def as_receipt(record: Record) -> Receipt:
-    """Build the contents of a file in `keys/`, which points from an idempotency key to its message.
+    """Build the `Receipt` that maps a sent message's idempotency key to the message.
 
     `record` must have an idempotency key.
     """
@@ -244,6 +287,6 @@ def as_receipt(record: Record) -> Receipt:
 
 
 def receipt_name(record: Record) -> str:
-    """Return the name of the file that stores a record's idempotency key, without the `.json` suffix."""
+    """Return the filename, without `.json`, under which a sent message's idempotency key is saved."""
     assert record.idempotency_key is not None
     return ledger_documents.key_digest(record.to, record.idempotency_key)

@@ -1,7 +1,8 @@
 """The JSON file formats of the sent-message ledger, with their digests and a strict parser.
 
-The canonical encoding is compact JSON in declared key order, as raw UTF-8 without a trailing newline. A
-digest is the SHA-256 of a value's canonical encoding, so reordering the keys in a file does not change it.
+A digest is the SHA-256 of a parsed value, re-encoded in canonical form: compact UTF-8 JSON, with keys in the
+order of the class's fields and no trailing newline. A file's own formatting therefore does not affect its
+digest.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 class Document(Struct, frozen=True, forbid_unknown_fields=True, gc=False):
-    """Base class for ledger documents."""
+    """Base class for the JSON files that record an agent's sent messages."""
 
     def fault(self) -> str | None:
         """Return a description of the first invalid value, or None if the document is valid."""
@@ -49,9 +50,9 @@ class Index(Document, frozen=True):
         if self.version != 1:
             return f"unsupported ledger index version {self.version}"
         if (self.count == 0) != (self.tip is None):
-            return "the ledger index's count and latest commit disagree"
+            return "the ledger index's count and latest entry disagree"
         if self.tip is not None and not naming.is_digest(self.tip):
-            return "invalid latest commit in the ledger index"
+            return "invalid latest entry in the ledger index"
         return _range_fault(self.since, self.count)
 
 
@@ -72,7 +73,7 @@ class Active(Document, frozen=True, rename={"record_digest": "recordDigest"}):
 
 
 class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
-    """An entry in the ledger's hash chain, which refers to one sent message and to the previous entry.
+    """One link in the hash chain of sent messages. It hashes a message and the previous link.
 
     It is stored as `commits/<digest>.json`.
     """
@@ -86,15 +87,15 @@ class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
     def fault(self) -> str | None:
         """Return a description of the first invalid field, or None if all are valid."""
         if self.version != 1:
-            return f"unsupported ledger commit version {self.version}"
+            return f"unsupported hash chain entry version {self.version}"
         if not naming.is_filename(self.filename):
-            return "invalid ledger commit filename"
+            return "invalid hash chain entry filename"
         if self.previous is not None and not naming.is_digest(self.previous):
-            return "invalid ledger commit predecessor"
+            return "invalid hash chain entry predecessor"
         return (
             _range_fault(self.ordinal)
             if naming.is_digest(self.row_digest)
-            else "invalid message hash in a ledger commit"
+            else "invalid message hash in a hash chain entry"
         )
 
 
@@ -149,8 +150,8 @@ class Record(Document, frozen=True, rename=_RECORD_NAMES):
     def fault(self) -> str | None:
         """Return a description of the first invalid field, or None if all are valid.
 
-        Records in format version 2 need `from_kind` and `to_kind`. Version 1 must have no kind or address
-        fields.
+        Format version 2 requires `from_kind` and `to_kind`, which say whether each party is an agent. Version
+        1 allows neither these nor the address fields.
         """
         kinds = (self.from_kind, self.to_kind)
         if self.version not in (1, 2):
@@ -232,12 +233,16 @@ def _reject_number(literal: str) -> object:
 
 def _integer(literal: str) -> int:
     if literal.startswith("-") or len(literal) > 20:
-        raise ValueError("integer out of range")
+        raise ValueError("integer out of range: it is negative or has more than 20 digits")
     return int(literal)
 
 
 def _range_fault(*numbers: int) -> str | None:
-    return None if all(0 <= number <= U64_MAX for number in numbers) else "integer out of range"
+    return (
+        None
+        if all(0 <= number <= U64_MAX for number in numbers)
+        else "integer out of range: it is negative or has more than 20 digits"
+    )
 
 
 def _without_nulls(document: Kind) -> Kind:

@@ -1,11 +1,10 @@
-"""Work out which agent an old name refers to in a version 1 message record.
+"""Work out which agent is meant by a name in a message that predates agent ids.
 
-Before ids existed, an agent was known by the name `<host>.<identity>`, its legacy identity. Migration made
-that name the agent's id. If a retired and an active agent shared the name, the active agent kept it and the
-retired agent got a new id.
+Agents used to be known only by name (`<host>.<identity>`), and a new agent could reuse a retired agent's
+name. In a version 1 message record, such a name can mean either agent.
 
-In a version 1 record, a shared name can therefore mean either agent. Sometimes the record's location settles
-it: in an agent's own sent ledger, the sender must be that agent. Otherwise the agent is unknown.
+If the record is among an agent's own sent messages, the sender must be that agent. Otherwise the agent is
+unknown.
 """
 
 from __future__ import annotations
@@ -50,7 +49,10 @@ class Collisions(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
-    """An agent that got a new id, because another agent kept their shared `<host>.<identity>` name."""
+    """An agent that was given a generated id because another agent had the same name.
+
+    Normally an agent's name, `<host>.<identity>`, becomes its id.
+    """
 
     legacy_bus_identity: str
     kept_by_agent_id: str
@@ -62,7 +64,10 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
 
 
 class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
-    """The contents of `agent-id-migration.json`: agents that got a new id in place of a shared name."""
+    """The contents of `agent-id-migration.json`, which lists agents that had duplicate names.
+
+    When ids were introduced, an agent's name became its id. These agents got generated ids instead.
+    """
 
     schema: Literal["st2.agent-id-migration.v1"]
     migrated_at_ms: int
@@ -82,16 +87,16 @@ class Party:
 
     @property
     def shown(self) -> str:
-        """The name to display. It is labelled `(historical address)` if the agent cannot be determined."""
+        """The name to display, plus `(historical address)` if several agents once had that name."""
         return self.value if self.id is not None else f"{self.value} (historical address)"
 
 
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
     """Work out which agent is meant by `value`, the sender or recipient in a message record.
 
-    In a version 1 record, `value` may be an old name that several agents shared (see `contested`). The result
-    is then the agent with the id `owner`, or an unknown agent if `owner` is None. Pass `owner` when the agent
-    is already known, as for the sender of a record in an agent's own sent-message ledger.
+    Usually `value` is the agent's id. Version 1 records use names instead, and the names in `contested`
+    belonged to several agents. For those names, the result's id is `owner`: the caller's own knowledge of who
+    is meant, or None.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:
@@ -100,7 +105,7 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
 
 
 def read(root: Directory) -> Contested:
-    """Return the names that several agents once shared, each with the new ids assigned in its place.
+    """Return a map from each duplicate agent name to the ids generated to tell the agents apart.
 
     The ids are read from `legacy-id-collisions.json` and `agent-id-migration.json`. A missing file counts as
     empty. An unreadable or invalid file raises `LedgerDamaged`.
@@ -114,7 +119,7 @@ def read(root: Directory) -> Contested:
             migration = _parsed(control, MIGRATION, Migration)
     except OSError as error:
         raise LedgerDamaged(
-            f"cannot read the agent id collision metadata in {root.where(CONTROL)}: {error.strerror}"
+            f"cannot read the list of duplicate agent names in {root.where(CONTROL)}: {error.strerror}"
         ) from error
     pairs = [
         *(
@@ -130,7 +135,10 @@ def read(root: Directory) -> Contested:
     contested: dict[str, set[str]] = {}
     for legacy, assigned in pairs:
         if not (naming.is_id(legacy) and naming.is_id(assigned)):
-            raise LedgerDamaged(f"collision metadata contains an invalid id: {legacy!r}, {assigned!r}")
+            raise LedgerDamaged(
+                f"the list of duplicate agent names in {root.where(CONTROL)} has an invalid name or id: "
+                f"{legacy!r}, {assigned!r}"
+            )
         contested.setdefault(legacy, set()).add(assigned)
     return {legacy: frozenset(assigned) for legacy, assigned in contested.items()}
 
@@ -138,7 +146,8 @@ def read(root: Directory) -> Contested:
 def encode(contested: Contested) -> bytes:
     """Encode `contested` as the contents of `legacy-id-collisions.json`.
 
-    `contested` maps each old name that several agents shared to the new ids assigned in its place.
+    The keys of `contested` are duplicate agent names. The values are the ids generated to tell the agents
+    apart.
     """
     entries = [Collision(legacy, legacy, sorted(assigned)) for legacy, assigned in sorted(contested.items())]
     return msgspec.json.encode(Collisions(COLLISIONS_SCHEMA, entries))

@@ -71,7 +71,7 @@ class Mail:
         Args:
             path: The directory to open. It does not have to exist yet.
             runtime: The source of time and randomness. Defaults to the system's.
-            external: The name of a mailbox in `path` that belongs to no agent. Messages to or from it are
+            external: The name of an extra mailbox for a test harness. Messages to or from it are
                 delivered, but not recorded in the sender's history.
         """
         self.catalog = Catalog(path, runtime or real_runtime())
@@ -84,7 +84,7 @@ class Mail:
         self.close()
 
     def close(self) -> None:
-        """Close the catalog directory."""
+        """Close the handle on the mail directory."""
         self.catalog.close()
 
     def send(
@@ -101,7 +101,7 @@ class Mail:
         """Deliver a message and record it in the sender's history of sent messages.
 
         If a send is interrupted, repeating it completes the original message instead of sending a second one.
-        Once the original is complete, only an idempotency key prevents a duplicate.
+        Repeating a send that succeeded delivers a duplicate, unless you pass `idempotency_key`.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -177,7 +177,7 @@ class Mail:
                 `mail.find(address).agent.id`.
 
         Returns:
-            The messages, and a `coverage` value that shows how complete the list is.
+            The messages, and `coverage`: when recording began, and whether a send is unfinished.
         """
         contested = self.catalog.contested()
         history = read_ledger.read(self.catalog, self.catalog.find(wanted))
@@ -261,7 +261,7 @@ class Mail:
             boxes.move_to_archive(filename)
 
     def thread(self, wanted: str, filename: str) -> threads.Thread:
-        """Collect the conversation that a message belongs to from all agents' mailboxes.
+        """Return a message's whole conversation, searching every agent's mailbox.
 
         Args:
             wanted: The address or `AgentId` of an agent that received the message.
@@ -289,7 +289,7 @@ class Mail:
         return verify.verify(self.catalog, subjects)
 
     def stuck(self, sender: str) -> abandon.AbandonedMessage:
-        """Return the message whose interrupted send `abandon` would give up on, changing nothing.
+        """Return the message of an interrupted send. This is a dry run of `abandon`.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -318,7 +318,7 @@ class Mail:
 
         Raises:
             NotFound: The sender has no unfinished send.
-            InvalidState: The message is already in the sender's history, so it cannot be abandoned. The
+            InvalidState: The message was already delivered and saved as sent. The
                 sender's next send will clean up after it.
         """
         return abandon.abandon(self.catalog, self.catalog.find(sender))
@@ -328,7 +328,7 @@ class Mail:
 
         Returns:
             A snapshot of the catalog. Its `subjects` field lists the agents. Its `faults` field has an error
-            for each agent declaration that could not be read.
+            for each agent whose file could not be read.
         """
         return self.catalog.book()
 
@@ -339,12 +339,12 @@ class Mail:
             wanted: The agent's address or `AgentId`.
 
         Returns:
-            The agent's declaration and the location of its directory.
+            The agent's id, address and status, and the location of its directory.
         """
         return self.catalog.find(wanted)
 
     def shown(self, wanted: str) -> str:
-        """Return the display name of an agent, or of the `external` mailbox given to the constructor.
+        """Return the name to display for a sender or recipient.
 
         Args:
             wanted: An address, an `AgentId` or the external mailbox's name.
@@ -374,7 +374,7 @@ class Mail:
         return change_agents.add(self.catalog, bus_address, name, id)
 
     def move_agent(self, wanted: str, bus_address: str) -> Subject:
-        """Change an agent's address within its host, keeping its id, mail and history.
+        """Rename an agent, as from `laptop.ann` to `laptop.bob`, keeping its id and mail.
 
         Args:
             wanted: The agent's current address or `AgentId`.
@@ -403,8 +403,8 @@ class Mail:
     def migrate_ids(self) -> list[Subject]:
         """Assign a permanent id to each agent that lacks one.
 
-        The id is `<host>.<identity>`. If a retired agent and an active agent would get the same id, the
-        retired agent gets a new UUIDv7 instead. An interrupted migration is safe to run again.
+        The id is normally the agent's original name, such as `laptop.ann`. If that name was reused after an
+        agent was retired, the retired agent gets a new UUIDv7 instead. An interrupted run is safe to repeat.
 
         Returns:
             The agents that changed.
@@ -421,10 +421,9 @@ class Mail:
         return eval_mailbox.send(self.catalog, sender, to, draft)
 
     def _endpoint(self, book: Book, wanted: str) -> Endpoint:
-        """Return the agent with the address or id `wanted`.
+        """Resolve the address or id `wanted` to a sender or recipient.
 
-        If no agent matches and `wanted` is the `external` mailbox name given to the constructor, return that
-        name.
+        Return the agent, or `wanted` itself if it names the test harness's mailbox (`external`).
         """
         try:
             return addresses.resolve(book, wanted, self.catalog.path)

@@ -68,7 +68,7 @@ class Boxes:
         except FileExistsError:
             if self.inbox.read(filename) != content:
                 raise MessageCollision(
-                    f"the inbox already has a message named {filename} (a collision with different bytes)"
+                    f"the inbox already has a different message named {filename}"
                 ) from None
             self.inbox.sync_file(filename)
         if self._is_archived(filename, content):  # The recipient archived it in the meantime.
@@ -78,7 +78,7 @@ class Boxes:
         archived = None if self.archive is None else self.archive.read_or_none(filename)
         if archived is not None and archived != content:
             raise MessageCollision(
-                f"cannot deliver {filename}: an archived message differs but has the same name"
+                f"cannot deliver {filename}: the recipient's archive has a different message with that name"
             )
         return archived is not None
 
@@ -103,7 +103,7 @@ class Boxes:
         except FileExistsError:
             if self.archive.read(filename) != content:
                 raise MessageCollision(
-                    f"the archive already has a different message named {filename}"
+                    f"cannot archive {filename}: the archive already has a different message with that name"
                 ) from None
             self.archive.sync_file(filename)
         self.inbox.remove(filename)

@@ -52,7 +52,8 @@ class Publication:
 def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
     """Return the index of a sent-message ledger, creating `index.json` if it is missing.
 
-    A new index records the current time. The ledger lists every message sent from then on.
+    A new index stores the current time as the start of the ledger's coverage: every message sent from then on
+    is listed.
 
     Raises `LedgerDamaged` if the ledger has message files but no index, or if the files of its newest message
     are damaged. May raise `OSError`.
@@ -70,7 +71,7 @@ def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
 
 
 def reserve(publication: Publication) -> None:
-    """Begin a send by saving the message as `pending/<digest>.json` in the sender's ledger.
+    """Begin a send by saving the message in `pending/`, so that it can be resumed after a crash.
 
     From here on, the message's content cannot change.
     """
@@ -84,7 +85,7 @@ def reserve(publication: Publication) -> None:
 
 
 def activate(publication: Publication) -> None:
-    """Write `active.json`, which marks this message as the only one that its sender is sending."""
+    """Mark this message as the sender's one send in progress, by writing `active.json`."""
     _ensure_file(
         publication.ledger.sent,
         ACTIVE,
@@ -102,7 +103,7 @@ def deliver(publication: Publication) -> None:
 
 
 def record_row(publication: Publication) -> None:
-    """Save the delivered message in `messages/`, the sender's directory of sent messages."""
+    """After delivery, save the sender's own copy of the message (its "row") in `messages/`."""
     directory = publication.ledger.made(MESSAGES)
     _ensure_file(
         directory,
@@ -122,7 +123,7 @@ def link_node(publication: Publication) -> None:
         publication.ledger.made(COMMITS),
         ledger_documents.digest(node) + SUFFIX,
         node,
-        "a ledger commit exists with different content",
+        "a hash chain entry exists with different content",
     )
 
 
@@ -133,7 +134,9 @@ def commit_head(publication: Publication) -> None:
     """
     node = next_node(publication.index, publication.record)
     if node.ordinal > ledger_documents.U64_MAX:
-        raise LedgerDamaged("the ledger has too many commits")
+        raise LedgerDamaged(
+            "the sent-message ledger's message count would exceed 64 bits: its index.json is corrupt"
+        )
     publication.index = Index(1, publication.index.since, node.ordinal, ledger_documents.digest(node))
     publication.ledger.sent.replace(INDEX, ledger_documents.canonical_bytes(publication.index))
 
@@ -152,7 +155,7 @@ def publish_receipt(publication: Publication) -> None:
 
 
 def clear_pending(publication: Publication) -> None:
-    """Remove the sent message's working copy from the sender's `pending/` directory."""
+    """Remove the temporary copy of a sent message from the sender's `pending/` directory."""
     publication.ledger.made(PENDING).remove(ledger_documents.digest(publication.record) + SUFFIX)
 
 
@@ -178,10 +181,10 @@ STEPS: Final[dict[str | None, tuple[Callable[[Publication], None], str]]] = {
 
 
 def run_steps(publication: Publication, runtime: Runtime, state: str | None = NEW) -> None:
-    """Run the steps that remain to deliver a message and record it as sent, starting at `state`.
+    """Deliver a message and record it as sent. `state` says how far an earlier try got.
 
-    Raises `LedgerDamaged`, `MessageCollision` or `OSError`. Completed steps stay on disk, and the next send
-    resumes from them.
+    Raises `LedgerDamaged`, `MessageCollision` or `OSError`. Progress is saved on disk, so the sender's next
+    send can finish this one.
     """
     while state != PUBLISHED:
         step, after = STEPS[state]

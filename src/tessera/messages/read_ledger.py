@@ -34,7 +34,11 @@ _TRIES: Final = 3  # Attempts at an unlocked read that races with ledger creatio
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """An agent's sent messages, sorted by time and filename. `coverage` shows how complete the list is."""
+    """An agent's sent messages, sorted by time and filename.
+
+    `coverage` says when recording began, since earlier messages are not listed, and whether a send is
+    unfinished.
+    """
 
     coverage: Coverage
     rows: list[Record] = field(default_factory=list)
@@ -53,7 +57,7 @@ class Chain:
 
     @property
     def newest(self) -> Record | None:
-        """The most recently committed message, or None if there is none."""
+        """The last message that was recorded as sent, or None if there is none."""
         return next(iter(self.rows.values()), None)
 
 
@@ -84,7 +88,10 @@ def _read_home(catalog: Catalog, home: Directory) -> History:
                 except LedgerDamaged:
                     if held or not sent.has(file_lock.NAME):
                         raise  # Otherwise a writer started during the read, so retry.
-    raise LedgerDamaged(f"{sent.where(file_lock.NAME)} was repeatedly created and removed during the read")
+    raise LedgerDamaged(
+        f"{sent.where(file_lock.NAME)} was repeatedly created and removed while the sent messages were "
+        "being read: try again"
+    )
 
 
 def walk(ledger: Ledger) -> History:
@@ -112,22 +119,32 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
     for ordinal in range(index.count, 0, -1):
         if name is None:
             raise LedgerDamaged(
-                f"the ledger's length does not match its index: {ordinal} commits are missing"
+                f"the sent-message ledger's length does not match its index: {ordinal} entries are "
+                "missing; restore the agent's resources/sent directory from a backup"
             )
         node = ledger.node(name)
         if node is None:
-            raise LedgerDamaged(f"missing ledger commit {name}")
+            raise LedgerDamaged(
+                f"missing hash chain entry {name}; restore the agent's resources/sent directory from a backup"
+            )
         if node.ordinal != ordinal:
             raise LedgerDamaged(
-                f"a ledger commit is out of sequence: {name} has {node.ordinal}, expected {ordinal}"
+                f"a hash chain entry is out of sequence: {name} has position {node.ordinal}, expected "
+                f"{ordinal}; restore the agent's resources/sent directory from a backup"
             )
         if node.filename in chain.rows:
-            raise LedgerDamaged(f"the ledger lists a message twice: {node.filename}")
+            raise LedgerDamaged(
+                f"the sent-message ledger lists a message twice: {node.filename}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         chain.rows[node.filename] = ledger.committed_row(node)
         chain.nodes.add(name)
         name = node.previous
     if name is not None:
-        raise LedgerDamaged(f"the ledger's length does not match its index: found an extra commit {name}")
+        raise LedgerDamaged(
+            f"the sent-message ledger's length does not match its index: found an extra entry {name}; "
+            "restore the agent's resources/sent directory from a backup"
+        )
     return chain
 
 
@@ -141,9 +158,9 @@ def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
 
 
 def _check_intent(intent: Intent, chain: Chain) -> None:
-    """Check that the message marked as being sent (`intent.active`), if any, really exists.
+    """Raise `LedgerDamaged` if `active.json`, the marker of a send in progress, names a wrong message.
 
-    It must be either the newest message in `chain`, or an unsent message with a file in `pending/`.
+    The message must be waiting in `pending/` or, if only cleanup remains, be the newest in `chain`.
     """
     active = intent.active
     if active is None:
@@ -151,16 +168,21 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
     if active.filename not in chain.rows:
         if intent.record is None:
             raise LedgerDamaged(
-                f"in-flight message {active.filename} is not committed and has no pending file"
+                f"in-flight message {active.filename} is not recorded as sent and has no pending file; "
+                "restore the agent's resources/sent directory from a backup"
             )
         return
     assert chain.newest is not None
     if chain.newest.filename != active.filename:
         raise LedgerDamaged(
-            f"active.json is stale: it names {active.filename}, which was sent before the latest message"
+            f"active.json is stale: it names {active.filename}, which was sent before the latest message; "
+            "restore the agent's resources/sent directory from a backup"
         )
     if ledger_documents.digest(chain.newest) != active.record_digest:
-        raise LedgerDamaged(f"in-flight message {active.filename} does not match the committed message")
+        raise LedgerDamaged(
+            f"in-flight message {active.filename} does not match the sent message; restore the agent's "
+            "resources/sent directory from a backup"
+        )
 
 
 def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> None:
@@ -173,20 +195,29 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
         if filename in chain.rows:
             continue
         if intent.active is None or filename != intent.active.filename:
-            raise LedgerDamaged(f"the ledger does not list message {filename}")
+            raise LedgerDamaged(
+                f"the sent-message ledger does not list message {filename}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         extra = ledger.row(filename)
         if extra is None or ledger_documents.digest(extra) != intent.active.record_digest:
-            raise LedgerDamaged(f"active.json does not match the uncommitted message {filename}")
+            raise LedgerDamaged(
+                f"active.json does not match the partly sent message {filename}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         explained = explained | {ledger_documents.digest(next_node(index, extra))}
-    for name in ledger.stems(COMMITS, "ledger commit"):
+    for name in ledger.stems(COMMITS, "hash chain entry"):
         if name not in explained:
-            raise LedgerDamaged(f"the ledger does not list commit {name}")
+            raise LedgerDamaged(
+                f"the sent-message ledger does not list hash chain entry {name}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
 
 
 def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
     """Check that `keys/` has exactly one file for each message with an idempotency key, and nothing else.
 
-    An unfinished send may not have written its key file yet.
+    The one exception is an unfinished send, whose file is allowed to be missing.
     """
     in_flight = {document.filename for document in (intent.active, intent.record) if document is not None}
     keyed = [row for row in chain.rows.values() if row.idempotency_key is not None]
@@ -195,10 +226,19 @@ def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
     for name in found:
         receipt = ledger.receipt(name)
         if name not in expected:
-            raise LedgerDamaged(f"the ledger does not list idempotency key file {name}{SUFFIX}")
+            raise LedgerDamaged(
+                f"the sent-message ledger does not list idempotency key file {name}{SUFFIX}; restore the "
+                "agent's resources/sent directory from a backup"
+            )
         if receipt != as_receipt(expected[name]):
-            raise LedgerDamaged(f"idempotency key file does not match the committed message: {name}{SUFFIX}")
+            raise LedgerDamaged(
+                f"idempotency key file does not match the sent message: {name}{SUFFIX}; restore the "
+                "agent's resources/sent directory from a backup"
+            )
     for row in keyed:
         name = receipt_name(row)
         if expected[name] is not row or (name not in found and row.filename not in in_flight):
-            raise LedgerDamaged(f"the idempotency key file is missing for message: {row.filename}")
+            raise LedgerDamaged(
+                f"the idempotency key file is missing for message: {row.filename}; restore the agent's "
+                "resources/sent directory from a backup"
+            )

@@ -24,8 +24,8 @@ def recover(
     Returns the updated index and the record of the interrupted message. The record is None if no send was
     interrupted. A caller that is retrying the same message can take the original filename from the record.
 
-    `recipients(record)` opens the recipient's mailboxes. `owner` identifies the sender's temporary files: it
-    is part of their names.
+    `recipients(record)` opens the recipient's mailboxes. `owner` is the tag in the names of the sender's
+    temporary files, which are removed.
 
     Raises `PendingStuck` if the recipient cannot be found, and may raise `LedgerDamaged`, `MessageCollision`
     or `OSError`.
@@ -44,7 +44,10 @@ def recover(
     row = ledger.row(intent.record.filename)
     if row is not None:
         if row != intent.record:
-            raise LedgerDamaged(f"active.json does not match the stored message {row.filename}")
+            raise LedgerDamaged(
+                f"active.json does not match the stored message {row.filename}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         publish.run_steps(publication, runtime)  # The row proves that the message was delivered.
         return publication.index, intent.record
     with recipients(intent.record) as publication.recipient:
@@ -54,21 +57,30 @@ def recover(
 
 
 def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
-    """Return the message's record if the send was interrupted after its commit. Otherwise return None.
+    """Return the interrupted message if it was already recorded as sent, and otherwise None.
 
-    Such a send only needs cleaning up.
+    In that case, only temporary files remain to be cleaned up.
     """
     active, record = intent.active, intent.record
     tip = ledger.tip(index) if intent.open else None
     newest = None if tip is None else tip[1]
     if active is not None and newest is not None and newest.filename == active.filename:
         if ledger_documents.digest(newest) != active.record_digest:
-            raise LedgerDamaged(f"active.json does not match the committed message {active.filename}")
+            raise LedgerDamaged(
+                f"active.json does not match the sent message {active.filename}; restore the agent's "
+                "resources/sent directory from a backup"
+            )
         if record is not None and record != newest:
-            raise LedgerDamaged("active.json does not match the pending message")
+            raise LedgerDamaged(
+                "active.json does not match the pending message; restore the agent's resources/sent "
+                "directory from a backup"
+            )
         return newest
     if active is not None and record is None:
-        raise LedgerDamaged(f"in-flight message {active.filename} has no pending file to recover from")
+        raise LedgerDamaged(
+            f"in-flight message {active.filename} cannot be resumed, because its file in pending/ is "
+            "missing; restore the agent's resources/sent directory from a backup"
+        )
     if active is not None or record is None or ledger.row(record.filename) is None:
         return None
     require_newest(record, newest)

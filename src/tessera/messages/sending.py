@@ -56,7 +56,7 @@ class Draft:
 
 @dataclass(frozen=True, slots=True)
 class Sender:
-    """A sending agent, with its locked ledger and the ledger's current index."""
+    """An agent that is sending, with its record of sent messages (`ledger`) locked for writing."""
 
     catalog: Catalog
     subject: Subject
@@ -104,10 +104,9 @@ def _require_current(subject: Subject) -> None:
 
 @contextmanager
 def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tuple[Sender, Record | None]]:
-    """Lock the sender's sent-message ledger and prepare it for a new message.
+    """Lock the sender's record of sent messages, and finish any interrupted send.
 
-    This context manager creates the ledger's index if needed, and completes any interrupted send. It yields
-    the `Sender`, and the interrupted message's record or None.
+    This context manager yields `(sender, recovered)`. `recovered` is the message that it finished, or None.
     """
     with (
         catalog.directory(sender, catalog.temps_of(sender)) as home,
@@ -146,12 +145,14 @@ def _recipient_boxes(
 def recipient_of(record: Record, book: Book, contested: legacy_identities.Contested, catalog: str) -> Subject:
     """Return the agent that a message record is addressed to, matched by id.
 
-    Raises `LookupError` unless exactly one agent has the id. Raises `Unattributed` if the recipient is an old
-    name that several agents shared, and `InvalidState` if the recipient is not an agent.
+    Raises `LookupError` unless exactly one agent has the id, and `InvalidState` if the recipient is not an
+    agent. Raises `Unattributed` if the record predates ids and has a name that several agents shared.
     """
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
     if party.id is None:
-        raise Unattributed(f"{record.to!r} is an old name that two agents shared")
+        raise Unattributed(
+            f"{record.to!r} is an old name that two agents shared, so the recipient is unknown"
+        )
     if party.kind != "agent":
         raise InvalidState(f"{record.to!r} is a {party.kind} address, not an agent")
     found = [subject for subject in book.subjects if subject.agent.known_id == party.id]
@@ -208,8 +209,8 @@ def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
 def _unused_filename(locked: Sender, boxes: Boxes) -> str:
     """Generate a filename that neither the sender nor the recipient has used.
 
-    The filename's timestamp is never earlier than the start of the sender's recorded history, even if the
-    clock was set back.
+    Even if the clock was set back, the filename's timestamp is never earlier than the creation of the
+    sender's sent-message ledger.
     """
     runtime = locked.catalog.runtime
     for _ in range(limits.MESSAGE_NAMES_MAX):
@@ -217,7 +218,9 @@ def _unused_filename(locked: Sender, boxes: Boxes) -> str:
         filename = naming.fresh_filename(now_ms, runtime.token())
         if locked.ledger.row(filename) is None and not boxes.has(filename):
             return filename
-    raise Unavailable("no unused message filename was found; try again", definite=True)
+    raise Unavailable(
+        "the message was not sent, because no unused message filename was found: try again", definite=True
+    )
 
 
 def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> str | None:
@@ -233,7 +236,10 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
         return None
     row = locked.ledger.row(receipt.filename)
     if row is None or ledger_documents.digest(row) != receipt.record_digest:
-        raise LedgerDamaged(f"an idempotency key file does not match its message: {receipt.filename}")
+        raise LedgerDamaged(
+            f"an idempotency key file does not match its message: {receipt.filename}; restore the agent's "
+            "resources/sent directory from a backup"
+        )
     if not _same_operation(locked, row, record):
         raise IdempotencyConflict(
             "the idempotency key was already used for a different message: choose a new key"
@@ -244,7 +250,8 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
 def _same_operation(locked: Sender, earlier: Record, record: Record) -> bool:
     """Return True if two records have the same sender, recipient and content.
 
-    Addresses and rendered text are ignored, because agents can change address.
+    Agents are compared by id, so a retry still matches after an agent's address changes. The rendered text
+    contains addresses, so it is ignored too.
     """
     return _operation(locked, earlier) == _operation(locked, record)
 

@@ -59,7 +59,7 @@ def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Con
 def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> None:
     """Raise `LedgerDamaged` if a sent message's fields disagree with its filename, sender or rendered text.
 
-    A normal read checks only the hash chain, so it would not notice such a mismatch.
+    A normal read checks only that the files are unmodified, so it would not notice such a mismatch.
     """
     parsed = message_text.parse(row.rendered_message)
     sender = legacy_identities.attribute(row.from_, row.from_kind, row.version, owner, contested)
@@ -77,4 +77,7 @@ def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> N
         if not agrees
     ]
     if wrong:
-        raise LedgerDamaged(f"sent record {row.filename} has inconsistent fields: {', '.join(wrong)}")
+        raise LedgerDamaged(
+            f"the record of sent message {row.filename} has inconsistent fields: {', '.join(wrong)}; "
+            "restore the agent's resources/sent directory from a backup"
+        )

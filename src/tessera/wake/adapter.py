@@ -1,4 +1,4 @@
-"""A client with which an external orchestrator ("coordination engine") sends prompts to agents."""
+"""A client that lets an external orchestrator send wake-up prompts to agents."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class WakeRequest(Struct, frozen=True):
     Attributes:
         target_repo: The repository's name in `gita`, a command-line tool that manages git repositories.
         prompt: The text to deliver, up to 8 KiB of UTF-8.
-        lease_id: The caller's lease id, used as the idempotency key.
+        lease_id: The orchestrator's id for this unit of work, used as the idempotency key.
         trigger_id: The id of the event that caused the prompt, stored as the correlation id.
         endpoint_id: The registered agent session to deliver to. Required if the repository has several.
         metadata: JSON to store with the prompt. `lease_id` and `trigger_id` are added to it, and the total is
@@ -71,7 +71,7 @@ class CoordinationEngineAdapter:
         has ended and exactly one other session is live, the prompt is reassigned to the live session.
 
         Args:
-            request: The repository, the prompt's text and the caller's ids.
+            request: The repository, the prompt's text and an idempotency key (`lease_id`).
 
         Returns:
             A receipt for the stored prompt.

@@ -50,8 +50,9 @@ def check_sizes(request: Send) -> str:
 def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
     """Store a new wake-up prompt, or return the stored one that has the same idempotency key.
 
-    Raises `Unavailable` if no registered agent session is live, and `AmbiguousEndpoint` if several are.
-    Nothing is stored in either case. Raises `IdempotencyConflict` if the key was used for different content.
+    Raises `Unavailable` if no agent session is running in the target repository, and `AmbiguousEndpoint` if
+    there are several to choose from. Nothing is stored in either case. Raises `IdempotencyConflict` if the
+    key was used for different content.
     """
     existing: MessageRow | None = tx.one(
         "message_of_key", client_id=request.client_id, idempotency_key=request.idempotency_key
@@ -109,7 +110,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
         raise InvalidState(f"only a failed message can be retried; this one is {row.state}", state=row.state)
     if request.expect_total_attempts not in (None, row.total_attempts):
         raise InvalidState(
-            "cannot retry the message: its number of delivery attempts has changed, so check its status",
+            "the message was not retried, because its number of delivery attempts is not the expected "
+            "one: check it with `tessera wake show`",
             state=row.state,
             total_attempts=row.total_attempts,
         )
@@ -119,7 +121,9 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
             endpoint = _choose_endpoint(tx, row.target_repo, request.endpoint_id)
     elif request.endpoint_id not in (None, row.endpoint_id):
         raise InvalidState(
-            "the message cannot be redirected while its current endpoint is running", state=row.state
+            "the message cannot move to another agent session while its current session is running: "
+            "retry without naming an endpoint",
+            state=row.state,
         )
     after = row if endpoint is None else transitions.rebound(row, tx.now, endpoint)
     tx.runtime.reach("wake.retry.read")
@@ -146,12 +150,13 @@ def _choose_endpoint(tx: Transaction, repo: str, named: str | None) -> EndpointR
         if not live:
             why = _why_unavailable(tx.one("endpoint", endpoint_id=named))
             raise Unavailable(
-                f"the endpoint cannot receive this repository's wakes: {why}", reason="endpoint_not_live"
+                f"the requested agent session cannot receive prompts for this repository: {why}",
+                reason="endpoint_not_live",
             )
     if len(live) > 1:
         names = ", ".join(f"{row.endpoint_id} ({row.name})" for row in live[:NAMED_MAX])
         raise AmbiguousEndpoint(
-            f"{len(live)} endpoints are live for this repository; choose one with --endpoint ID"
+            f"{len(live)} agent sessions are live in this repository; choose one with --endpoint ID"
             f" (endpoint_id in a request): {names}",
             endpoints=[row.endpoint_id for row in live],
         )
@@ -164,7 +169,7 @@ def _choose_endpoint(tx: Transaction, repo: str, named: str | None) -> EndpointR
     ]
     if not stale:
         raise Unavailable(reason="no_endpoint")
-    detail = f"this repository has no live endpoint: {', '.join(stale)}; no message was created"
+    detail = f"this repository has no live agent session: {', '.join(stale)}; no message was created"
     raise Unavailable(detail, reason="no_endpoint")
 
 
@@ -179,9 +184,10 @@ def _why_unavailable(row: EndpointRow | None) -> str:
 def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str) -> dict[str, Any]:
     """Handle a send that reuses an idempotency key.
 
-    Returns the stored wake-up prompt if the content matches, and raises `IdempotencyConflict` otherwise. If
-    the prompt's agent session has ended, the prompt is reassigned to the requested session, or else to the
-    repository's only live session.
+    Return the stored prompt if the content matches. Otherwise raise `IdempotencyConflict`.
+
+    If the prompt's agent session has ended, the prompt moves to `request.endpoint_id`. If that is not set, it
+    moves to the repository's only live session.
     """
     differs = [
         name
@@ -195,7 +201,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
     wants_move = request.endpoint_id != existing.endpoint_id and _names_open_endpoint(tx, request.endpoint_id)
     if wants_move and old.state == states.LIVE:
         raise IdempotencyConflict(
-            "cannot redirect this wake, because its current endpoint is still running",
+            "this idempotency key belongs to a prompt for another agent session, which is still running: "
+            "use a new key",
             message_id=existing.message_id,
             differs=["endpoint_id"],
         )
@@ -204,7 +211,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
     if not transitions.may_rebind_from(old, tx.now, TTL_MS):
         if wants_move:
             raise Unavailable(
-                "cannot redirect this wake yet: the previous endpoint is stale and may still reconnect",
+                "cannot move this prompt to another agent session yet, because its session is "
+                "unreachable but may reconnect: try again later",
                 reason="endpoint_stale",
             )
         return response
@@ -212,7 +220,10 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
     if wants_move:
         endpoint = _choose_endpoint(tx, existing.target_repo, request.endpoint_id)
         if existing.lease_id is not None:
-            raise Unavailable("a delivery attempt is in progress", reason="attempt_in_flight")
+            raise Unavailable(
+                "cannot move this prompt while a delivery attempt is in progress: try again shortly",
+                reason="attempt_in_flight",
+            )
     elif request.endpoint_id is None and len(live) == 1 and existing.lease_id is None:
         endpoint = live[0]
     else:
@@ -233,9 +244,9 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 
 
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
-    """Return True if `named` is the id of an endpoint (registered agent session) that has not ended.
+    """Return False if `named` is None or the id of an agent session that has ended.
 
-    An unknown id also gives True, so that the caller goes on to report it as unavailable. None gives False.
+    Any other id gives True, even an unknown one. The caller checks later that the session exists.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

@@ -64,7 +64,7 @@ class Capture:
                 file.truncate(start)
 
     def append(self, rows: list[MessageRow]) -> None:
-        """Append all of the messages or none of them. The file is readable only by its owner."""
+        """Append all of `rows` to the prompt log, or none on failure. Only its owner can read the log."""
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
         descriptor = os.open(self.path, flags, 0o600)
         try:
@@ -90,13 +90,16 @@ def _message_id(line: bytes) -> str | None:
 
 
 def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
-    """Return the sequence number of the first of `message_ids` that is in the database, or 0."""
+    """Return the sequence number of the newest prompt in `message_ids` that is stored, or 0.
+
+    `message_ids` must be ordered newest first.
+    """
     rows = (tx.one("message", message_id=message_id) for message_id in message_ids)
     return next((row.seq for row in rows if row is not None), 0)
 
 
 def missing(tx: Transaction, after: int) -> list[MessageRow]:
-    """Return a page of the wake-up prompts with a sequence number greater than `after`."""
+    """Return a page of the prompts that the log file still lacks: those numbered above `after`."""
     filters = ("target_repo", "endpoint_id", "client_id", "correlation_id", "updated_after", "states")
     return tx.all("history_up", after=after, before=2**62, limit=PAGE, **dict.fromkeys(filters))
 

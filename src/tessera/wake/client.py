@@ -71,10 +71,14 @@ class Client:
         majors = {str(item).split(".")[0] for item in offered}
         if PROTOCOL.split(".")[0] not in majors:
             raise ProtocolMismatch(
-                f"the service uses protocol {', '.join(map(str, offered))}, not {PROTOCOL}"
+                f"the wake service uses protocol {', '.join(map(str, offered))}, not {PROTOCOL}: run the "
+                "same Tessera version on both sides"
             )
         if missing := [item for item in REQUIRED if item not in response.get("capabilities", [])]:
-            raise MissingCapability(f"the service does not support {', '.join(missing)}", missing=missing)
+            raise MissingCapability(
+                f"the wake service does not support {', '.join(missing)}: upgrade and restart it",
+                missing=missing,
+            )
         self._is_compatible = True
         return response
 

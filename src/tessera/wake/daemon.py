@@ -193,7 +193,10 @@ class Daemon:
         reader, writer = streams
         row = await self._service.run(endpoint_registry.endpoint, request.endpoint_id)
         if row.kind != "pty":
-            raise InvalidRequest("only a pty endpoint can attach", field="endpoint_id")
+            raise InvalidRequest(
+                "only a session started with `tessera wake run` (a pty endpoint) can attach",
+                field="endpoint_id",
+            )
         await self._service.run(endpoint_registry.resumed, request.endpoint_id, request.resume_token)
         dispatcher = self._service.dispatcher
         line = WrapperConnection(lambda event: _send(writer, protocol.line_of(event)))

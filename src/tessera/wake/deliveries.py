@@ -21,9 +21,9 @@ from tessera.wake.store import Transaction
 
 
 class Delivery(msgspec.Struct, frozen=True):
-    """One attempt to deliver a wake-up prompt, with the lease that reserves the prompt for it.
+    """One attempt to deliver a wake-up prompt. Its lease keeps other attempts from running.
 
-    The `*_before` flags say how far earlier attempts on the same agent session got.
+    The `*_before` flags record the progress of previous attempts on the same agent session.
     """
 
     message: MessageRow
@@ -61,7 +61,7 @@ def message(tx: Transaction, message_id: str) -> MessageRow:
 def defer(tx: Transaction, message_id: str, reason: str) -> None:
     """Postpone a wake-up prompt because the agent's session is not ready to receive it.
 
-    Waiting counts as a failed delivery attempt only if it lasts too long.
+    This does not use up a delivery attempt, unless the prompt has been postponed for too long.
     """
     row = message(tx, message_id)
     if row.state != states.PENDING or row.lease_id is not None:
@@ -110,9 +110,9 @@ def claim(tx: Transaction, message_id: str) -> Delivery | None:
 
 
 def _was_cut_off(attempt: AttemptRow) -> bool:
-    """Return True if the service stopped during an attempt, before recording whether the text was sent.
+    """Return True if the service stopped in the middle of delivering a wake-up prompt.
 
-    In that case, only the agent session's transcript shows whether the text arrived.
+    In that case, only the agent session's transcript shows whether the prompt arrived.
     """
     return attempt.phase == "typing" and attempt.outcome == "lease_expired"
 
@@ -182,7 +182,7 @@ def put_back(tx: Transaction, message_id: str, lease_id: str, reason: str) -> No
 
 
 def _fail(tx: Transaction, row: MessageRow, outcome: str, reason: str) -> MessageRow:
-    """End the current attempt as failed."""
+    """Record that the current attempt to deliver a wake-up prompt has failed."""
     reason = reason[:REASON_CHARS_MAX]
     _end(tx, row, outcome, reason)
     return change(tx, row, transitions.failed(row, tx.now, reason), "attempt_failed", reason=reason)
@@ -242,10 +242,10 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
 
 
 def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
-    """Record the activity that an agent's hook reported, and acknowledge the prompts it received.
+    """Record an agent's activity as reported by its hook, and mark its prompts as acknowledged.
 
-    The hook reports every wake-up prompt id in the agent's input, but that input may quote a prompt meant for
-    another agent. So only prompts sent to this session, or to the session that it replaced, are acknowledged.
+    The hook reports every wake-up prompt id in the agent's input, which may quote a prompt meant for another
+    agent. So only prompts addressed to this session or its predecessor are acknowledged.
     """
     endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [

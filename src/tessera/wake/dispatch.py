@@ -52,7 +52,8 @@ Run = Callable[..., Awaitable[Any]]
 class WriterGate:
     """Records a delivery attempt's progress, and tells the code that types the prompt when to stop.
 
-    `typing` and `typed` return False if the attempt has lost its lease. `late` returns True once time is up.
+    Stop if `typing` or `typed` returns False, because this attempt no longer holds the prompt. Also stop if
+    `late` returns True, because the attempt has timed out.
     """
 
     def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
@@ -80,7 +81,7 @@ class WriterGate:
 class Dispatcher:
     """Delivers the wake-up prompts that are due, using one background task per agent session.
 
-    `run` is a function that executes a store operation.
+    The constructor's `run` argument runs a function in a database transaction.
     """
 
     def __init__(self, run: Run, runtime: Runtime, sessions: LiveSessions) -> None:
@@ -132,12 +133,12 @@ class Dispatcher:
         return max(0.001, min(SWEEP_US, next_at - now) / 1e6)
 
     def forget(self, endpoint_id: str) -> None:
-        """Clear an endpoint's cached liveness check and backoff, to have it rechecked immediately."""
+        """Make the next poll check an agent session again, ignoring any cached result or backoff."""
         self._checked.pop(endpoint_id, None)
         self._not_before.pop(endpoint_id, None)
 
     async def _acknowledge_taken(self) -> None:
-        """Acknowledge each wake-up prompt that appears in the transcript of its agent session."""
+        """Mark a delivered prompt as acknowledged once it shows up in the agent's transcript."""
         waiting: dict[str, list[str]] = {}
         for wake in await self._run(lambda tx: tx.all("awaiting")):
             waiting.setdefault(wake.endpoint_id, []).append(wake.message_id)
@@ -150,7 +151,7 @@ class Dispatcher:
                 await self._run(deliveries.acknowledge, ack)
 
     def record_hook_event(self, endpoint_id: str, hook_event: str) -> None:
-        """Remember whether the agent is now asking for permission, and have its endpoint rechecked soon."""
+        """Note whether an agent is waiting for the user's permission, and poll its session again soon."""
         self._blocked.pop(endpoint_id, None)
         if hook_event == "permission":
             self._blocked[endpoint_id] = self._runtime.elapsed_us()

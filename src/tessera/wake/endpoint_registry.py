@@ -26,7 +26,7 @@ def register(tx: Transaction, request: Register) -> dict[str, Any]:
     """
     target = json_text(request.target)
     if len(target.encode()) > TARGET_BYTES_MAX:
-        raise InvalidRequest(f"the target is larger than {TARGET_BYTES_MAX} bytes", field="target")
+        raise InvalidRequest(f"the `target` field is larger than {TARGET_BYTES_MAX} bytes", field="target")
     old: EndpointRow | None = tx.one("endpoint_named", name=request.name)
     if old is not None and old.state == states.LIVE and not request.replace:
         raise EndpointLive(endpoint_id=old.endpoint_id)
@@ -103,10 +103,10 @@ def resumed(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
 
 
 def heartbeat(tx: Transaction, request: Heartbeat) -> dict[str, Any]:
-    """Update the last-seen time and activity of a registered agent session, and return its state.
+    """Record a heartbeat from a registered agent session, and return its state, such as `live`.
 
-    The state does not change. A `stale` (unreachable) session becomes `live` only when the service reaches
-    it.
+    Only the last-seen time and activity are updated. A heartbeat does not make a `stale` session `live`: the
+    service must reach the session itself.
     """
     row = _authenticate(tx, request.endpoint_id, request.resume_token)
     tx.save(
@@ -139,9 +139,8 @@ def all_stale(tx: Transaction) -> None:
 def serving(tx: Transaction, repo: str, named: str | None = None) -> list[EndpointRow]:
     """Return the live endpoints (agent sessions) that can receive wake-up prompts for `repo`.
 
-    Explicitly registered endpoints take precedence: automatically discovered sessions are returned only if no
-    registered endpoint is live. If the sender asked for a specific endpoint (`named`), both kinds are
-    returned.
+    Sessions that the user registered take precedence: discovered sessions are returned only if no registered
+    one is live. If `named` is set, all live sessions are returned, and the caller picks the named one.
     """
     live = [row for row in tx.all("open_endpoints") if row.state == states.LIVE and repo in row.repo_names]
     registered = [row for row in live if row.kind != states.FOUND_KIND]
@@ -151,8 +150,8 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
 def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:
     """List the endpoints (registered agent sessions) that match the request's filters.
 
-    With both the `live` and `repo` filters, list only the endpoints that a new prompt for that repository
-    could be assigned to.
+    With both `live` and `repo`, automatically discovered sessions are omitted if the repository has a live
+    session that the user registered.
     """
     if request.live and request.repo is not None and request.endpoint_id is None:
         return {"endpoints": [_to_json(tx, row) for row in serving(tx, request.repo)]}
@@ -195,7 +194,9 @@ def endpoint(tx: Transaction, endpoint_id: str | None) -> EndpointRow:
     """Return the endpoint (registered agent session) with this id, or raise `NotFound`."""
     row: EndpointRow | None = tx.one("endpoint", endpoint_id=endpoint_id)
     if row is None:
-        raise NotFound("the endpoint does not exist", endpoint_id=endpoint_id)
+        raise NotFound(
+            "no agent session has this endpoint id: see `tessera wake endpoints`", endpoint_id=endpoint_id
+        )
     return row
 
 
@@ -209,9 +210,9 @@ def _authenticate(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
 
 def _check_token(row: EndpointRow, token: str) -> None:
     if not hmac.compare_digest(row.resume_sha256, hash_of(token)):
-        raise Forbidden("the resume token does not match this endpoint")
+        raise Forbidden("the resume token is not the one issued when this agent session was registered")
 
 
 def hash_of(token: str) -> str:
-    """Return the hash under which a resume token is stored."""
+    """Hash the secret that a session uses to resume its registration. Only the hash is stored."""
     return hashlib.sha256(token.encode()).hexdigest()

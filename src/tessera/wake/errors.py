@@ -93,7 +93,7 @@ class MetadataTooLarge(WakeError):
 
 
 class Forbidden(WakeError):
-    """The client runs as a different user or sent the wrong resume token."""
+    """The client and the wake service run as different users, or the session's token is wrong."""
 
     code, status = "forbidden", 403
 
@@ -105,7 +105,7 @@ class Busy(WakeError):
 
 
 class TimedOut(WakeError):
-    """The request was not received in time."""
+    """The wake service did not receive the whole request in time."""
 
     code, status, retryable = "timeout", 408, True
 
@@ -129,7 +129,7 @@ class AmbiguousRepo(WakeError):
 
 
 class Unavailable(WakeError):
-    """This repository has no live endpoint; no message was created.
+    """This repository has no live agent session; no message was created.
 
     The code is `unavailable`. Retry once an agent is running in the repository.
     """
@@ -138,7 +138,7 @@ class Unavailable(WakeError):
 
 
 class AmbiguousEndpoint(WakeError):
-    """This repository has several live endpoints. Specify one.
+    """This repository has several live agent sessions. Choose one with `endpoint_id`.
 
     The code is `ambiguous_endpoint`, and `extra["endpoints"]` lists the candidates' ids.
     """
@@ -153,7 +153,7 @@ class IdempotencyConflict(WakeError):
 
 
 class NotFound(WakeError):
-    """The message or endpoint does not exist."""
+    """The wake-up prompt or registered agent session does not exist."""
 
     code, status = "not_found", 404
 

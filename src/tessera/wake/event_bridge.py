@@ -68,9 +68,9 @@ class Rule(Struct, frozen=True, forbid_unknown_fields=True):
     text: Annotated[str, Meta(min_length=1, max_length=4_000)] = TEXT
 
     def types(self) -> frozenset[str]:
-        """Return the event types that this rule matches.
+        """Return the types of task event that trigger this rule's wake-up prompt.
 
-        In a rule, `ready` stands for any event that makes a task claimable.
+        The name `ready` expands to all events that make a task claimable.
         """
         named = [self.on] if isinstance(self.on, str) else self.on
         return frozenset(
@@ -112,7 +112,9 @@ def load_rules(path: Path) -> list[Rule]:
         rules = msgspec.convert(parse_toml(decoded(path.read_bytes())), Rules).rule
         for rule in rules:
             if unknown := rule.types() - {*EVENT_TYPES}:
-                raise ValueError(f"on: unknown event {min(unknown)!r}: use ready, {', '.join(EVENT_TYPES)}")
+                raise ValueError(
+                    f"on: unknown event {min(unknown)!r}: expected one of ready, {', '.join(EVENT_TYPES)}"
+                )
             render(rule, "enqueued", "queue", "task", 1)
     except OSError as error:
         raise InvalidRequest(f"cannot read {path}: {error.strerror}") from error
@@ -165,7 +167,7 @@ class Bridge:
         self._save()
 
     def step(self) -> int:
-        """Read the next page of task events, and send a wake-up prompt for each rule that they match.
+        """Read the next page of task events, and send the wake-up prompts configured for them.
 
         Return the number of events read. Prompts that fail with a temporary error are retried on the next
         call.
@@ -203,7 +205,7 @@ class Bridge:
         ]
 
     def _try_send(self, wake: Waiting) -> bool:
-        """Try to send a wake-up prompt. Return True if it was accepted or permanently rejected."""
+        """Try to send a wake-up prompt. Return False if the send should be retried later."""
         try:
             self._client.call(
                 "send",
@@ -232,7 +234,9 @@ class Bridge:
         """
         events = self._read(0, 1)
         if not events:
-            raise InvalidRequest("the store has no events yet: define a queue first")
+            raise InvalidRequest(
+                "the store has no events yet: define a queue first, which records the first event"
+            )
         fields = ", ".join(f"{name}={getattr(events[0], name)!r}" for name in _IDENTITY)
         return hashlib.sha256(f"Event({fields})".encode()).hexdigest()[:16]
 
@@ -244,7 +248,7 @@ class Bridge:
         except msgspec.MsgspecError as error:
             raise InvalidRequest(
                 f"the bridge's state file {self._path} is damaged: remove it and start with "
-                "--from-start; no wake will be sent twice"
+                "--from-start; no prompt will be sent twice"
             ) from error
 
     def _save(self) -> None:

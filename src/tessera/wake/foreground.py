@@ -90,7 +90,10 @@ def why_not(terminal: str, *, allow_shell: bool = False) -> str | None:
 
 
 def _reasons(table: dict[int, Process], terminal: str) -> Iterator[str]:
-    """Yield a reason for each program that makes typing unsafe, in this terminal or a nested terminal."""
+    """Yield the reasons not to type a wake-up prompt into `terminal`, such as a password prompt.
+
+    Nested terminals are checked too.
+    """
     mode = discipline(terminal)
     if mode.cooked and not mode.echoes:
         yield PASSWORD
@@ -133,8 +136,8 @@ def _is_agent(process: Process) -> bool:
 def _reads(table: dict[int, Process], process: Process, agents: set[int], reason: str) -> bool:
     """Return True if a foreground process reads keyboard input.
 
-    Being in the foreground is not enough: an agent's servers and hooks run there too, but read from a pipe. A
-    pager, however, reads the keyboard even when its stdin is a pipe.
+    Normally that means its stdin is the terminal. An editor or pager (`reason` is `EDITOR`) can read keys
+    even with piped stdin, so its stdout and stderr are checked too.
     """
     known = holds_terminal(process.pid, *((0, 1, 2) if reason == EDITOR else (0,)))
     if known is not None:

@@ -34,7 +34,7 @@ LOCAL_SENDERS = frozenset({"operator", "cli", "coordination-engine"})
 
 
 class _Torn(Exception):
-    """The file is incomplete, probably because gita is rewriting it."""
+    """`repos.csv` is incomplete, probably because the gita repository manager is rewriting it."""
 
 
 def registry_path(environ: Mapping[str, str] = os.environ) -> Path:
@@ -74,10 +74,15 @@ class Registry:
         if paths is None:
             raise UnknownRepo(self.hint(name), repo=name)
         if len(paths) > 1:
-            raise AmbiguousRepo(f"the name appears {len(paths)} times in gita's registry", repo=name)
+            raise AmbiguousRepo(
+                f"the repository name appears {len(paths)} times in gita's registry (repos.csv): remove "
+                "the duplicates",
+                repo=name,
+            )
         if not _is_repository(Path(paths[0])):
             raise UnknownRepo(
-                "the repository's path is missing or is not a git repository",
+                "the path that gita's repos.csv lists for this repository is missing or is not a git "
+                "repository",
                 repo=name,
                 reason="path_missing",
             )
@@ -100,12 +105,15 @@ class Registry:
         return sorted(name for name, paths in self._paths.items() if len(paths) > 1)
 
     def paths(self, name: str) -> list[Path]:
-        """Return the paths registered under a name."""
+        """Return the paths that the gita repository manager lists for the repository `name`."""
         self._refresh()
         return [Path(path) for path in self._paths.get(name, [])]
 
     def name_of(self, directory: Path) -> str | None:
-        """Return the name of the repository that contains a directory or owns its worktree, or None."""
+        """Return the name of the registered repository that `directory` belongs to, or None.
+
+        A git worktree belongs to the repository that it was created from.
+        """
         self._refresh()
         by_path = {Path(path).resolve(): name for name, paths in self._paths.items() for path in paths}
         directory = directory.resolve()
@@ -151,8 +159,8 @@ def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
 
     Raises `_Torn` if the file looks partly written: it is not valid text or CSV, or its end is missing.
 
-    Set `young` if the file was just written. A young file must end with a newline. An older file need not,
-    because some editors omit it, but its last row must then have as many columns as its first.
+    Set `young` if the file was just written, to require a final newline. Otherwise a missing newline is
+    accepted if the last row has as many columns as the first.
     """
     if len(content) > REGISTRY_BYTES_MAX or (young and not content.endswith(b"\n")):
         raise _Torn

@@ -1,7 +1,9 @@
-"""Forwarding of an agent's hook events to the service: prompt submitted, turn ended, permission requested.
+"""Report an agent's hook events to the wake service: prompt submitted, turn ended, and so on.
 
-Hooks run outside the agent's sandbox, so they can always acknowledge wake-up prompts. They must not disrupt
-the agent, so they are fast, print nothing and ignore failures.
+When a hook reports that a wake-up prompt was submitted, the service marks the prompt as acknowledged. This
+works even if the agent's sandbox blocks the service's socket, because hooks run outside the sandbox.
+
+Hooks must not disrupt the agent, so they are fast, print nothing and ignore failures.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ def report_hook(
 ) -> list[str]:
     """Report an agent's hook event, such as a submitted prompt, to the wake service.
 
-    Return the ids of the wake-up prompts that the service marked as acknowledged as a result.
+    If the submitted text contains wake-up prompts, the service marks them as acknowledged. Return their ids.
     """
     event = EVENTS.get(str(payload.get("hook_event_name")))
     if event is None:
@@ -62,7 +64,10 @@ def _report_by_session(
     environ: Mapping[str, str],
     activity: dict[str, Any],
 ) -> dict[str, Any] | None:
-    """Report activity by session id. Return the response, or None if the service cannot find the session."""
+    """Report an agent's hook event to the wake service, identifying the agent by its session id.
+
+    Return the response, or None if the service cannot find the session.
+    """
     session_id = payload.get("session_id")
     if not isinstance(session_id, str):
         return None
@@ -76,7 +81,7 @@ def _report_by_session(
 def own_endpoint(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> str | None:
-    """Return the endpoint id under which the agent that ran this hook is registered, or None.
+    """Return the id of the calling agent's registration with the wake service, or None.
 
     The registration can be for the agent's `wake run` process, its tmux pane or its session.
     """

@@ -48,7 +48,9 @@ def removed(settings: dict[str, Any]) -> dict[str, Any]:
     after = copy.deepcopy(settings)
     hooks = after.get("hooks", {})
     if not isinstance(hooks, dict) or not all(isinstance(groups, list) for groups in hooks.values()):
-        raise InvalidRequest("the hooks in the settings file have an unexpected format: edit them by hand")
+        raise InvalidRequest(
+            "`hooks` in the agent's settings file must map each event name to a list: edit it by hand"
+        )
     for event, groups in list(hooks.items()):
         kept = [group for group in groups if not _is_wake_hook(group)]
         if kept:

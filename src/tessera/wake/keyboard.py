@@ -53,13 +53,13 @@ class Ended:
 
 
 class Keyboard:
-    """Types wake-up prompts into an agent's terminal, keeping them apart from the user's keys.
+    """Types wake-up prompts into an agent's terminal without mixing them with the user's typing.
 
-    `display` emulates the terminal's screen. Three callbacks describe the rest of its state:
-
-    - `front` checks the foreground processes. It returns a reason not to type, or None if typing is safe.
-    - `discipline` returns the terminal's mode.
-    - `behind` returns True if the agent has written output that `display` does not show yet.
+    Args:
+        display: An emulation of the terminal's screen.
+        front: Checks the foreground processes. Returns a reason not to type, or None.
+        discipline: Returns the terminal's mode.
+        behind: Returns True if `display` lags behind the agent's output.
     """
 
     def __init__(
@@ -136,8 +136,10 @@ class Keyboard:
     def step(self, now_us: int, *, flushed: bool) -> bytes | Ended | None:
         """Take the next step in typing the current wake-up prompt into the terminal.
 
-        Returns the bytes to write, the outcome if typing has ended, or None to wait. `flushed` is True if all
-        earlier bytes have been written.
+        Return bytes for the caller to write, `Ended` when typing is over, or None if there is nothing to do
+        yet.
+
+        `flushed` is True if all earlier bytes have been written.
         """
         injection = self.injection
         if injection is None:

@@ -44,7 +44,7 @@ class _Ack(Struct, frozen=True):
 
 
 def serve(client: Client) -> None:
-    """Serve the tool until stdin is closed."""
+    """Run the MCP server that lets agents acknowledge wake-up prompts, until stdin is closed."""
     server = Server(
         "tessera-wake",
         "Tessera wake",

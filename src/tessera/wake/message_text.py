@@ -53,8 +53,8 @@ def end(message_id: str) -> str:
 def frame(message_id: str, sender: str, body: str, *, delivery: int = 1, repeat: bool = False) -> str:
     """Return the text to deliver for a wake-up prompt: a header line, the body and a closing line.
 
-    The text starts with `[` and ends with `]`, so that no application treats it as a command, file or
-    completion. A repeat delivery is labelled as a repeat and omits the body.
+    The text starts with `[` and ends with `]`, so that the agent program does not run it as a command or open
+    an autocomplete menu. A repeat delivery is labelled as a repeat and omits the body.
     """
     label = f", delivery {delivery}: a repeat of the same message" if repeat else ""
     content = f"The text is in the first delivery, and in: tessera wake show {message_id}" if repeat else body

@@ -95,7 +95,7 @@ class Heartbeat(Request, frozen=True):
 
 
 class HookActivity(Request, frozen=True, rename={"hook_event": "event"}):
-    """A report of an agent's hook event.
+    """A report that an agent received a prompt, ended its turn or asked for permission.
 
     The agent's session is identified either by `endpoint_id` alone, or by `program`, `session_id` and `home`.
     `home` is the program's configuration directory.
@@ -136,7 +136,7 @@ class Send(Request, frozen=True):
     """A request to send a wake-up prompt to the agent that is working in `target_repo`.
 
     With `dry_run`, the service responds as usual but stores nothing. An older service would ignore `dry_run`
-    and send the prompt. To prevent that, the client must also list the dry-run capability in `require`.
+    and send the prompt. To prevent that, the client must also list `send_dry_run_v1` in `require`.
     """
 
     client_id: Key
@@ -231,7 +231,7 @@ def parse(line: bytes) -> dict[str, Any]:
             object_pairs_hook=_reject_duplicates,
         )
         if not isinstance(value, dict):
-            raise ValueError("not an object")
+            raise ValueError("the top-level value is not an object")
         json.dumps(value, ensure_ascii=False).encode("utf-8")
     except UnicodeEncodeError as error:
         raise InvalidJson("the request is not valid Unicode: it contains a lone surrogate") from error
@@ -282,10 +282,15 @@ def check_version(request: dict[str, Any]) -> None:
     """
     protocol = request.get("protocol", PROTOCOL if request.get("op") == "ping" else None)
     if not isinstance(protocol, str) or protocol.split(".")[0] != PROTOCOL.split(".")[0]:
-        raise ProtocolMismatch(f"this service supports protocol {PROTOCOL}", supported=[PROTOCOL])
+        raise ProtocolMismatch(
+            f"the request's `protocol` is missing or unsupported: this service supports protocol {PROTOCOL}",
+            supported=[PROTOCOL],
+        )
     required = request.get("require", [])
     if not isinstance(required, list):
-        raise InvalidRequest("the `require` field must be a list of capabilities", field="require")
+        raise InvalidRequest(
+            "the `require` field must be a list of capabilities, such as send_dry_run_v1", field="require"
+        )
     if missing := [capability for capability in required if capability not in CAPABILITIES]:
         raise MissingCapability(missing=missing)
 

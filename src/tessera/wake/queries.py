@@ -32,7 +32,7 @@ def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any
 
 
 def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
-    """Return the code that says why a wake-up prompt is waiting for delivery, or None.
+    """Return a short reason why a wake-up prompt is waiting for delivery, or None.
 
     This is normally the stored reason. If the prompt is pending and its agent session has ended, the code
     gives the session's state instead, such as `endpoint_detached`.
@@ -56,7 +56,7 @@ def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
     else:
         raise InvalidRequest("specify message_id, or client_id and idempotency_key", field="message_id")
     if row is None:
-        raise NotFound("the message does not exist")
+        raise NotFound("the message does not exist: see `tessera wake history`")
     attempts = [
         {name: getattr(attempt, name) for name in _ATTEMPT_FIELDS}
         for attempt in tx.all("attempts", message_id=row.message_id)

@@ -30,8 +30,8 @@ class Replayed:
 def lines_until_now(file: IO[bytes]) -> Iterator[bytes]:
     """Yield the lines that a file contains now, ignoring any appended later.
 
-    The service logs each resent prompt to its capture file. If that file is the one being replayed, reading
-    the new lines would resend those prompts again.
+    This matters when replaying the wake service's own prompt log. Each resent prompt is appended to that log,
+    so reading on would resend it again.
     """
     status = os.fstat(file.fileno())
     remaining = status.st_size if stat.S_ISREG(status.st_mode) else None

@@ -284,7 +284,7 @@ def _reset_signals() -> None:
 
 @contextlib.contextmanager
 def raw_terminal() -> Iterator[None]:
-    """Put the wrapper's own terminal, if any, in raw mode so that all keys reach the command."""
+    """Put our own terminal, if any, in raw mode, so that every keystroke reaches the child process."""
     if not os.isatty(0):
         yield
         return

@@ -174,9 +174,9 @@ class Service:
         return response
 
     async def _endpoint_of_session(self, request: protocol.HookActivity) -> str:
-        """Return the endpoint id of the agent session that a hook reported.
+        """Return the registration id (`endpoint_id`) of the agent session named in `request`.
 
-        If the session is unknown, sessions are scanned again, because it may have just started.
+        An unknown session may have just started, so the running agents are listed again before giving up.
         """
         if request.program is None or request.session_id is None:
             raise InvalidRequest("specify endpoint_id, or program and session_id", field="endpoint_id")
@@ -186,7 +186,10 @@ class Service:
             await self.sessions.scan(age_us)
             if endpoint_id := self.sessions.endpoint_of(request.program, request.session_id):
                 return endpoint_id
-        raise NotFound("there is no endpoint for this session", session_id=request.session_id)
+        raise NotFound(
+            "this agent session is not registered for wake-up prompts: run `tessera wake doctor`",
+            session_id=request.session_id,
+        )
 
     async def _endpoints(self, request: protocol.Endpoints) -> Fields:
         await self.sessions.scan(0)
@@ -227,7 +230,7 @@ class Service:
             self.registry.require_sender(request.sender_repo)
 
     def _admit(self, request: protocol.Send, metadata: str) -> Fields:
-        """Store a wake-up prompt in the database, and log it to `capture.jsonl` for later replay."""
+        """Store a wake-up prompt, and append it to `capture.jsonl`, the log for `tessera wake replay`."""
         response = self.store.run(admission.send, request, metadata)
         if not response["deduplicated"]:
             self.runtime.reach("wake.capture")

@@ -22,7 +22,7 @@ _LISTEN_FDS_START = 3  # First descriptor of socket activation. See sd_listen_fd
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """A listening socket, with its path and the inode that it was bound to."""
+    """A listening Unix socket. `inode` identifies its file, in case `path` is later replaced."""
 
     socket: socket.socket
     path: Path

@@ -145,7 +145,10 @@ class Store:
                 connection.execute((HERE / "schema.sql").read_text(encoding="utf-8"))
                 connection.execute("insert into meta values ('instance', ?)", (self.runtime.new_id("w_"),))
             if connection.execute("pragma application_id").get != APPLICATION_ID:
-                raise Storage("this database is not a wake message store")
+                raise Storage(
+                    "the wake service's database file is not a wake message store: it belongs to another "
+                    "application"
+                )
             if connection.execute("pragma user_version").get > SCHEMA_VERSION:
                 raise Storage("this message store was written by a newer version: upgrade Tessera")
         except BaseException:

@@ -1,4 +1,4 @@
-"""Pure functions that compute a wake-up prompt's next row from its current row and `now` in ms.
+"""A wake-up prompt's state changes, as pure functions of its database row and `now` in ms.
 
 `deliveries.py` checks each transition against `states.py`, stores the row and records the event.
 """
@@ -20,8 +20,8 @@ def retry_delay_ms(attempts: int) -> int:
 def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
     """Record why a wake-up prompt's delivery has to wait, without counting an attempt.
 
-    If the prompt is waiting for the user, or for the agent to finish its current work, the wait never times
-    out.
+    A long delay normally counts as a failed attempt. Delays caused by the user, or by an agent that is still
+    working, never do.
     """
     since = None if reason in states.HUMAN else row.deferred_since or now
     if (row.deferred_reason, row.deferred_since) == (reason, since):
@@ -30,7 +30,7 @@ def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
 
 
 def deferred_too_long(row: MessageRow, now: int) -> bool:
-    """Return True if a wake-up prompt has waited long enough to count as a failed delivery attempt."""
+    """Return True if a prompt's delivery was postponed for so long that it counts as a failed attempt."""
     return row.deferred_since is not None and now - row.deferred_since >= DEFER_MS_MAX
 
 
@@ -69,7 +69,8 @@ def put_back(row: MessageRow, now: int, reason: str) -> MessageRow:
 def written(row: MessageRow, now: int) -> MessageRow:
     """Mark a wake-up prompt as delivered.
 
-    Its state becomes `awaiting_ack` if the agent must acknowledge it, and otherwise `injected`.
+    If the agent must acknowledge the prompt, the new state is `awaiting_ack`. Otherwise the prompt is
+    finished, and its final state is called `injected`.
     """
     released = replace(row, lease_id=None, lease_expires_at=None, next_attempt_at=None, updated_at=now)
     if row.ack_mode == "injected":
@@ -95,7 +96,10 @@ def failed(row: MessageRow, now: int, reason: str) -> MessageRow:
 
 
 def unanswered(row: MessageRow, now: int) -> MessageRow:
-    """Fail an attempt whose acknowledgement timed out. The retry is due immediately, without backoff."""
+    """Fail a delivery because the agent did not acknowledge the prompt in time.
+
+    The retry is due immediately, without backoff.
+    """
     after = failed(row, now, "ack_timeout")
     return replace(after, next_attempt_at=now) if after.state == states.PENDING else after
 
@@ -121,7 +125,7 @@ def acknowledged(row: MessageRow, now: int, source: str, by: str | None, note: s
 
 
 def retried(row: MessageRow, now: int) -> MessageRow:
-    """Return a failed wake-up prompt to `pending` and reset its attempt count."""
+    """Reset a failed wake-up prompt to `pending`, with an attempt count of zero."""
     return replace(
         row,
         state=states.PENDING,
@@ -156,7 +160,7 @@ def rebound(row: MessageRow, now: int, endpoint: EndpointRow) -> MessageRow:
 def may_rebind_from(endpoint: EndpointRow | None, now: int, ttl_ms: int) -> bool:
     """Return True if the prompts for an agent session (`endpoint`) may be reassigned to another.
 
-    They may once the session has ended, or has been unreachable for more than `ttl_ms`.
+    That is the case if the session has ended, or has been unreachable for more than `ttl_ms`.
     """
     if endpoint is None or endpoint.state in states.ENDED:
         return True

@@ -89,7 +89,8 @@ class TypingAttempt:
     def wait_us(self, now_us: int) -> int:
         """Return how many microseconds to sleep before checking the terminal's screen again.
 
-        The sleep is shorter just after the prompt was pasted, and when it is almost time to press Enter.
+        The sleep is shorter just after the prompt was pasted, and just before this attempt is due to send
+        Enter.
         """
         if self._entered_us is None and self._proven_us is not None:
             return max(0, min(POLL_US, self._proven_us + self._pause_us - now_us))
@@ -97,7 +98,7 @@ class TypingAttempt:
         return POLL_US // 10 if is_fresh else POLL_US
 
     def refused(self, reason: str) -> Result:
-        """Return the result of an attempt that must stop early."""
+        """Give up on typing a prompt. Return `staged` if it was already pasted, else `not_ready`."""
         return Result(states.NOT_READY if self._pasted_us is None else states.STAGED, reason)
 
     def done(self, step: Action, now_us: int) -> None:

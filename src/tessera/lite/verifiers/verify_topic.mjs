@@ -1,19 +1,20 @@
-// Verify an exported topic of lite claims: its order, its running hashes and its winners.
+// Verify an exported log of Tessera task claims: its order, its hash chain and who won each task.
 //
 //     node verify_topic.mjs ROWS [--last-hash HASH] [--payer ACCOUNT]... [--claims CLAIMS] [--secret SECRET]
 //
-// ROWS    A file with all of the topic's messages in a mirror node's format, either as JSON Lines or as JSON
-//         with a "messages" list.
+// ROWS    A file with all entries (rows) of one log (topic), from `tessera lite export ROLE` or from the Hedera
+//         ledger's REST API. Either JSON Lines, or JSON with a "messages" list.
 // HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
-// ACCOUNT An account whose messages are valid. Default: all accounts.
+// ACCOUNT A sender account whose messages are trusted. Default: all accounts.
 // CLAIMS  A file from `tessera lite export ROLE --claims`. Each claim is compared with its message.
 // SECRET  A file with the workspace's secret in hex, to check the ids in CLAIMS against the messages.
 //
 // Requires only Node 20. Exits with 0 if the topic is valid, 1 if it is not (see the line starting with
 // FAILED), and 2 if the input is unusable (see the line starting with error).
 //
-// A running hash is the SHA-384 of the previous hash, ten numbers and the message's own SHA-384, as serialized
-// by Java's ObjectOutputStream. The first valid claim for a task and fencing token (a contest) wins.
+// Each row has a running hash, computed as on Hedera: the SHA-384 of the previous hash, the row's metadata and
+// the message's own SHA-384, as serialized by Java's ObjectOutputStream. Claims with the same task and fencing
+// token form a contest, which the first valid claim wins.
 
 import { createHash, createHmac } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -104,13 +105,13 @@ function checked(rows) {
       time = nanoseconds(row.consensus_timestamp);
     } catch (error) {
       if (!(error instanceof RangeError || error instanceof TypeError)) throw error;
-      throw new Failed(`row ${number}: malformed`);
+      throw new Failed(`row ${number}: malformed timestamp, id, number or message`);
     }
-    if (row.topic_id !== rows[0].topic_id) throw new Failed(`row ${number}: belongs to another topic`);
+    if (row.topic_id !== rows[0].topic_id) throw new Failed(`row ${number}: belongs to another topic than the first row`);
     if (row.running_hash_version !== 3 || digest.toString("base64") !== row.running_hash) {
       throw new Failed(`row ${number}: its running hash does not match its content and the previous row`);
     }
-    if (time <= last) throw new Failed(`row ${number}: not later than the previous row`);
+    if (time <= last) throw new Failed(`row ${number}: its timestamp is not later than the previous row's`);
     [previous, last] = [digest, time];
     return { row, message };
   });
@@ -151,15 +152,15 @@ const contest = (claim) => `${claim.task} ${claim.fencing_token}`;
 function compare(claim, found, won, secret) {
   const [name, proof] = [`claim ${claim.claim_id}`, claim.proof];
   if (proof === null) {
-    if (["claimed", "missed"].includes(claim.state)) throw new Failed(`${name}: ${claim.state}, but has no proof`);
+    if (["claimed", "missed"].includes(claim.state)) throw new Failed(`${name}: is recorded as ${claim.state}, but has no proof (position in the log)`);
     return;
   }
   const number = proof.sequence_number;
-  if (found[number - 1] === undefined) throw new Failed(`${name}: row ${number} is missing`);
+  if (found[number - 1] === undefined) throw new Failed(`${name}: row ${number} is missing from the exported log`);
   const { row, message } = found[number - 1];
   for (const field of ["topic_id", "running_hash", "consensus_timestamp"]) {
     if (proof[field] !== null && proof[field] !== row[field]) {
-      throw new Failed(`${name}: its ${field} differs from row ${number}`);
+      throw new Failed(`${name}: its ${field} differs from row ${number} of the log`);
     }
   }
   const logged = claimOf(found[number - 1]);
@@ -172,12 +173,12 @@ function compare(claim, found, won, secret) {
   }
   const wins = won.get(contest(logged))?.claim.claim_id === claim.claim_id;
   if (wins !== (claim.state === "claimed") && claim.state !== "void") {
-    throw new Failed(`${name}: ${claim.state}, but the log shows that it ${wins ? "won" : "lost"}`);
+    throw new Failed(`${name}: is recorded as ${claim.state}, but the log shows that it ${wins ? "won" : "lost"}`);
   }
   for (const [field, named] of secret === null ? [] : Object.entries(NAMED)) {
     const content = `lite_claim_v1\0${field.split("_")[0]}\0${claim[named]}`;
     if (createHmac("sha256", secret).update(content).digest("hex") !== logged[field]) {
-      throw new Failed(`${name}: its ${named} is not the one in row ${number}`);
+      throw new Failed(`${name}: its ${named} is not the one in row ${number} of the log`);
     }
   }
 }
@@ -189,7 +190,7 @@ function findHash(found, saved) {
   }
   const at = found.findIndex(({ row }) => row.running_hash === saved);
   if (at >= 0) return at + 1;
-  throw new Failed(`row ${found.length + 1}: no row has the saved hash: rows are missing at the end`);
+  throw new Failed(`row ${found.length + 1}: missing; the file ends before the row with the saved hash (--last-hash)`);
 }
 
 // Format the output line for a contest's winner.
@@ -197,7 +198,7 @@ function winner(row, logged, claim) {
   const [name, token] = [`row ${row.sequence_number}: ${logged.claim_id}`, logged.fencing_token];
   if (claim === undefined) return `${name} won task ${logged.task} under token ${token}`;
   if (claim.proof === null && claim.state !== "void") {
-    throw new Failed(`${name} won, but it is ${claim.state} and has no proof`);
+    throw new Failed(`${name} won the task in the log, but the --claims file lists it as ${claim.state}, with no proof`);
   }
   const free = claim.state === "void" ? ", void: it got no lease" : "";
   return `${name} won task ${claim.task_id} under token ${token} for ${claim.agent_id}${free}`;
@@ -221,7 +222,7 @@ function documents(path, name) {
   if (found.length === 0) throw new Unreadable(`${path}: contains no ${name}, so there is nothing to check`);
   for (const needed of NEEDED[name]) {
     if (!found.every((item) => isObject(item) && needed in item)) {
-      throw new Unreadable(`${path}: one of its ${name} is missing ${needed}`);
+      throw new Unreadable(`${path}: one of its ${name} is missing the field ${needed}`);
     }
   }
   return found;
@@ -272,7 +273,7 @@ function main() {
   const saved = values["last-hash"];
   if (saved !== undefined) print(`row ${findHash(found, saved)} has the saved hash`);
   const idle = values.payer.find((payer) => found.every(({ row }) => row.payer_account_id !== payer));
-  if (idle !== undefined) throw new Unreadable(`--payer ${idle}: this account paid for none of the rows`);
+  if (idle !== undefined) throw new Unreadable(`--payer ${idle}: this account sent none of the rows`);
   const counts = ({ row }) => values.payer.length === 0 || values.payer.includes(row.payer_account_id);
   const read = found.filter(counts).map((item) => ({ row: item.row, claim: claimOf(item) }));
   const logged = read.filter(({ claim }) => claim !== null);
@@ -287,7 +288,7 @@ function main() {
   const secret = values.secret !== undefined ? secretIn(values.secret) : null;
   for (const claim of claims.values()) compare(claim, found, won, secret);
   const lone = claims.size > 0 && logged.find(({ claim }) => !claims.has(claim.claim_id));
-  if (lone) throw new Failed(`row ${lone.row.sequence_number}: ${lone.claim.claim_id} is not among the claims`);
+  if (lone) throw new Failed(`row ${lone.row.sequence_number}: ${lone.claim.claim_id} is not among the claims in the --claims file`);
   for (const { row, claim } of won.values()) print(winner(row, claim, claims.get(claim.claim_id)));
   print(`${won.size} contests, ${claims.size} claims compared, ids ${secret === null ? "not " : ""}checked`);
 }

@@ -2,7 +2,7 @@
 
     python verify_topic.py ROWS [--last-hash HASH] [--payer ACCOUNT]... [--claims CLAIMS] [--secret SECRET]
 
-ROWS    A file with all messages (rows) of one topic, from `tessera lite export ROLE` or from the Hedera
+ROWS    A file with all entries (rows) of one log (topic), from `tessera lite export ROLE` or from the Hedera
         ledger's REST API. Either JSON Lines, or JSON with a "messages" list.
 HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
 ACCOUNT A sender account whose messages are trusted. Default: all accounts.
@@ -94,7 +94,7 @@ def nanoseconds(stamp: str) -> int:
 
 
 def running_hash(previous: bytes, row: Row, message: bytes) -> bytes:
-    """Compute the running hash after a row."""
+    """Compute the hash that links the log entry `row` to the `previous` entry's hash."""
     seconds, nanos = divmod(nanoseconds(row["consensus_timestamp"]), 10**9)
     payer, topic = entity(row["payer_account_id"]), entity(row["topic_id"])
     numbers = struct.pack(">8qiq", 3, *payer, *topic, seconds, nanos, row["sequence_number"])
@@ -114,13 +114,13 @@ def checked(rows: list[Row]) -> Found:
             digest = running_hash(previous, row, message)
             consensus_ns = nanoseconds(row["consensus_timestamp"])
         except (ValueError, TypeError, struct.error):
-            raise Failed(f"row {number}: malformed") from None
+            raise Failed(f"row {number}: malformed timestamp, id, number or message") from None
         if row["topic_id"] != rows[0]["topic_id"]:
-            raise Failed(f"row {number}: belongs to another topic")
+            raise Failed(f"row {number}: belongs to another topic than the first row")
         if row["running_hash_version"] != 3 or base64.b64encode(digest).decode() != row["running_hash"]:
             raise Failed(f"row {number}: its running hash does not match its content and the previous row")
         if consensus_ns <= last_ns:
-            raise Failed(f"row {number}: not later than the previous row")
+            raise Failed(f"row {number}: its timestamp is not later than the previous row's")
         previous, last_ns = digest, consensus_ns
         found.append((row, message))
     return found
@@ -146,7 +146,7 @@ def created_ns(stamp: str) -> int:
 def claim_of(row: Row, message: bytes) -> Row | None:
     """Parse a log message as a task claim, or return None if it is not a valid claim.
 
-    A claim that reached the log more than 180 seconds after its creation is not valid.
+    A claim is not valid if it was logged more than 180 seconds after its `created_at` time.
     """
     chunk = row.get("chunk_info")
     if len(message) > 1024 or (chunk is not None and chunk["total"] != 1):
@@ -178,15 +178,15 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
     name, proof = f"claim {claim['claim_id']}", claim["proof"]
     if proof is None:
         if claim["state"] in ("claimed", "missed"):
-            raise Failed(f"{name}: {claim['state']}, but has no proof")
+            raise Failed(f"{name}: is recorded as {claim['state']}, but has no proof (position in the log)")
         return
     number = proof["sequence_number"]
     if type(number) is not int or not 1 <= number <= len(found):
-        raise Failed(f"{name}: row {number} is missing")
+        raise Failed(f"{name}: row {number} is missing from the exported log")
     row, message = found[number - 1]
     for field in ("topic_id", "running_hash", "consensus_timestamp"):
         if proof[field] is not None and proof[field] != row[field]:
-            raise Failed(f"{name}: its {field} differs from row {number}")
+            raise Failed(f"{name}: its {field} differs from row {number} of the log")
     logged = claim_of(row, message)
     if logged is None and claim["state"] != "claimed" and f'"{claim["claim_id"]}"'.encode() in message:
         return  # arrived too late
@@ -197,11 +197,13 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
     best = won.get((logged["task"], logged["fencing_token"]))
     wins = best is not None and best[1]["claim_id"] == claim["claim_id"]
     if wins != (claim["state"] == "claimed") and claim["state"] != "void":
-        raise Failed(f"{name}: {claim['state']}, but the log shows that it {'won' if wins else 'lost'}")
+        raise Failed(
+            f"{name}: is recorded as {claim['state']}, but the log shows that it {'won' if wins else 'lost'}"
+        )
     for field, named in NAMED.items():
         content = f"lite_claim_v1\0{field.split('_')[0]}\0{claim[named]}".encode()
         if secret and hmac.new(secret, content, "sha256").hexdigest() != logged[field]:
-            raise Failed(f"{name}: its {named} is not the one in row {number}")
+            raise Failed(f"{name}: its {named} is not the one in row {number} of the log")
 
 
 def documents(path: str, name: str) -> list[Row]:
@@ -224,7 +226,7 @@ def documents(path: str, name: str) -> list[Row]:
         raise Unreadable(f"{path}: contains no {name}, so there is nothing to check")
     for needed in NEEDED[name]:
         if not all(type(item) is dict and needed in item for item in found):
-            raise Unreadable(f"{path}: one of its {name} is missing {needed}")
+            raise Unreadable(f"{path}: one of its {name} is missing the field {needed}")
     return found
 
 
@@ -247,13 +249,15 @@ def secret_in(path: str) -> bytes:
 
 
 def find_hash(found: Found, saved: str) -> int:
-    """Return the sequence number of the row whose running hash equals `saved`."""
+    """Return the sequence number of the log entry that has the hash `saved` (from `--last-hash`)."""
     if not re.fullmatch("[A-Za-z0-9+/]{64}", saved, re.ASCII):
         raise Unreadable("--last-hash: a running hash is 64 characters of base64")
     for row, _ in found:
         if row["running_hash"] == saved:
             return int(row["sequence_number"])
-    raise Failed(f"row {len(found) + 1}: no row has the saved hash: rows are missing at the end")
+    raise Failed(
+        f"row {len(found) + 1}: missing; the file ends before the row with the saved hash (--last-hash)"
+    )
 
 
 def main(args: argparse.Namespace) -> Iterator[str]:
@@ -265,7 +269,7 @@ def main(args: argparse.Namespace) -> Iterator[str]:
         yield f"row {find_hash(found, args.last_hash)} has the saved hash"
     for payer in args.payer:
         if all(row["payer_account_id"] != payer for row, _ in found):
-            raise Unreadable(f"--payer {payer}: this account paid for none of the rows")
+            raise Unreadable(f"--payer {payer}: this account sent none of the rows")
     counted = [item for item in found if not args.payer or item[0]["payer_account_id"] in args.payer]
     logged = [(row, claim) for row, message in counted if (claim := claim_of(row, message)) is not None]
     won: Won = {}  # the winner of each contest, in topic order
@@ -280,7 +284,10 @@ def main(args: argparse.Namespace) -> Iterator[str]:
         compare(claim, found, won, secret)
     for row, item in logged if claims else []:
         if item["claim_id"] not in claims:
-            raise Failed(f"row {row['sequence_number']}: {item['claim_id']} is not among the claims")
+            raise Failed(
+                f"row {row['sequence_number']}: {item['claim_id']} is not among the claims in the "
+                "--claims file"
+            )
     for row, item in won.values():
         yield winner(row, item, claims.get(item["claim_id"]))
     yield f"{len(won)} contests, {len(claims)} claims compared, ids {'' if secret else 'not '}checked"
@@ -292,7 +299,10 @@ def winner(row: Row, logged: Row, claim: Row | None) -> str:
     if claim is None:
         return f"{name} won task {logged['task']} under token {token}"
     if claim["proof"] is None and claim["state"] != "void":
-        raise Failed(f"{name} won, but it is {claim['state']} and has no proof")
+        raise Failed(
+            f"{name} won the task in the log, but the --claims file lists it as {claim['state']}, with no "
+            "proof"
+        )
     void = ", void: it got no lease" if claim["state"] == "void" else ""
     return f"{name} won task {claim['task_id']} under token {token} for {claim['agent_id']}{void}"
 

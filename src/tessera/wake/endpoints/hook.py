@@ -36,9 +36,9 @@ class HookTarget(msgspec.Struct, frozen=True):
 
 
 async def owner_liveness(row: EndpointRow) -> Liveness:
-    """Check whether the process registered as the agent session's owner is still running.
+    """Report an agent session as live while the process `row.owner_pid` is still running.
 
-    A session that was registered without an owner always counts as live.
+    A session that was registered without a process id always counts as live.
     """
     if row.owner_pid is None:
         return ALIVE
@@ -54,7 +54,7 @@ class HookEndpoint:
         self._row = row
 
     async def identify(self) -> Liveness:
-        """Report the agent session as live until the process named at its registration exits."""
+        """Check whether the agent's process is still running. With no known process, report `live`."""
         return await owner_liveness(self._row)
 
     async def ready(self, message: MessageRow) -> str | None:
@@ -65,7 +65,7 @@ class HookEndpoint:
         return None
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Pass a wake-up prompt to the command. Exit code 0 means that the prompt was delivered.
+        """Run the session's registered delivery command with a prompt. Exit code 0 means delivered.
 
         If the command accepted the prompt in an earlier attempt, it is not run again, and this attempt
         succeeds.

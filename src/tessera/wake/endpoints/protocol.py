@@ -1,4 +1,4 @@
-"""The interface that every method of delivering wake-up prompts to an agent implements."""
+"""The interface shared by all transports for wake-up prompts, such as tmux, a pty or a file."""
 
 from __future__ import annotations
 
@@ -26,16 +26,15 @@ class Gate(Protocol):
     """Tells a delivery attempt, before each step, whether it still holds its lease and may continue."""
 
     async def typing(self) -> bool:
-        """Record that this attempt is about to write the wake-up prompt to the agent's session.
+        """Call just before writing a prompt to the agent's session, to record that writing has begun.
 
-        Return False if the attempt has lost its lease on the prompt. Delivery must then stop.
+        If this returns False, the delivery attempt is no longer current and must stop.
         """
 
     async def typed(self) -> bool:
-        """Record that this attempt has written the wake-up prompt to the agent's session.
+        """Call just after writing a prompt to the agent's session, to record that the text is there.
 
-        Return False if the attempt has lost its lease on the prompt. In a terminal, Enter must then not be
-        pressed.
+        If this returns False, the delivery attempt is no longer current. Do not press Enter.
         """
 
     def late(self) -> bool:

@@ -33,7 +33,7 @@ class WrapperConnection:
         self._waiting: dict[str, asyncio.Future[dict[str, Any]]] = {}
 
     async def request(self, key: str, payload: dict[str, Any], seconds: float) -> dict[str, Any]:
-        """Send a request and wait for the wrapper's response. Raises `TimeoutError` or `ConnectionError`."""
+        """Call the `wake run` process and await its reply. Raises `TimeoutError` or `ConnectionError`."""
         response: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
         self._waiting[key] = response
         try:
@@ -84,7 +84,7 @@ class PtyEndpoint:
         return None if reason is None else str(reason)
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Have the `wake run` process type a wake-up prompt, and return the outcome that it reports."""
+        """Ask `tessera wake run` to type a prompt into the agent's terminal, and return the outcome."""
         wrapper = self._wrappers.get(self._endpoint_id)
         message = delivery.message
         if wrapper is None:

@@ -263,7 +263,7 @@ def _continues(screen: Screen, first: int, caret: tuple[int, int]) -> bool:
 
 
 def _draft_above(screen: Screen, caret: tuple[int, int], style: PromptStyle) -> str | None:
-    """Return the first line of the multi-line draft that contains the cursor, or None."""
+    """Return the first line of the unsent multi-line input that the cursor is in, or None."""
     for row in range(caret[1] - 1, -1, -1):
         text = screen.text(row)
         if _RULE.match(text):

@@ -1,4 +1,4 @@
-"""Deliver wake-up prompts through an agent program's own socket, queue or server, without typing.
+"""Deliver wake-up prompts through an agent program's own socket, queue or server.
 
 A prompt is sent only while the session is idle, so that it starts a new agent turn. Until then the prompt
 stays in the durable store, where it cannot be lost if the agent program exits. A prompt that the session may
@@ -21,7 +21,7 @@ from tessera.wake.states import Result
 
 
 class SessionEndpoint:
-    """Delivers wake-up prompts through an agent program's own message channel, without typing.
+    """Delivers wake-up prompts through an agent program's own API instead of its terminal.
 
     The agent's session may have been found automatically, or may run in a terminal that the user registered.
     """
@@ -32,8 +32,8 @@ class SessionEndpoint:
     async def identify(self) -> Liveness:
         """Check whether the agent's session still exists.
 
-        The result is `live` if `session` was found by the last scan. Otherwise it is `stale` while the
-        agent's process is running, and `gone` once that process has exited.
+        The result is `live` if the session was among the running agents when they were last listed. Otherwise
+        it is `stale` while the agent's process is running, and `gone` once that process has exited.
         """
         if self._session is not None:
             return ALIVE

@@ -4,8 +4,8 @@ A prompt's text and the Enter key are sent as two separate pastes. Enter is sent
 nothing but that text in the agent's input box.
 
 Pane ids restart with each tmux server. A pane is therefore identified by its id and PID, together with the
-server's socket, PID and start time. The server checks this identity in the same command queue as each paste,
-because pasting into a dead pane crashes tmux 3.3a.
+server's socket, PID and start time. Pasting into a dead pane crashes tmux 3.3a, so the check and the paste
+are sent as one tmux command, and the pane cannot die in between.
 
 `send-keys` is never used, because copy mode intercepts the keys and synchronized panes all receive them.
 """
@@ -50,7 +50,7 @@ class Gone(Exception):
 
 
 class TmuxTarget(msgspec.Struct, frozen=True):
-    """A pane's identity and the input settings of its application."""
+    """The tmux pane to paste into, and how to enter text in the agent program that runs there."""
 
     socket: str
     server_pid: str
@@ -269,7 +269,7 @@ class TmuxEndpoint:
         return screen_analysis.why_not(seen.screen, self._style)
 
     async def _quiet(self) -> bool:
-        """Return True if the prompt stays empty for `QUIET_SECONDS`."""
+        """Return True if the agent's input box stays empty for `QUIET_SECONDS`."""
         end = _now_us() + QUIET_SECONDS * 1_000_000
         while _now_us() < end:
             await asyncio.sleep(10 * POLL_SECONDS)
@@ -281,7 +281,7 @@ class TmuxEndpoint:
         target = self._target
         seen = await asyncio.to_thread(capture, target.socket, target.pane)
         if seen.ids != (target.pane, target.pane_pid, target.server_pid, target.server_start):
-            raise Gone("the tmux pane was replaced by another pane or tmux server")
+            raise Gone("the tmux pane was replaced: its id now belongs to a different pane")
         return seen
 
     async def _press(self, step: Action, text: str, seen: PaneSnapshot) -> bool:

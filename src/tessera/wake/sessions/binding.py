@@ -38,9 +38,9 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     that terminal's endpoint. Any other session gets a separate endpoint if it accepts messages, runs in a
     known repository and was not detached by the user.
 
-    Unfinished prompts on a session's earlier endpoints move to its current endpoint. Every call does this,
-    not only the first, for two reasons. A prompt cannot move during a delivery attempt. And `claude
-    --continue` reports a temporary session id at first, so the earlier endpoints are recognized only later.
+    Each call also moves unfinished prompts from a session's earlier endpoints to its current one. The first
+    call may miss some: a prompt cannot move during a delivery attempt, and `claude --continue` reports a
+    temporary session id at first.
     """
     # Of several sessions in one terminal, the outermost comes first.
     found = sorted(found, key=lambda entry: len(entry.ancestry))
@@ -87,10 +87,9 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
 
 
 def _terminal(found: Found, attached: list[EndpointRow]) -> EndpointRow | None:
-    """Return the registered endpoint of the terminal that a session runs in, or None.
+    """Return the registration (endpoint) of the terminal that an agent session runs in, or None.
 
-    The session's process and its ancestors are checked, nearest first. If none of them has an endpoint, an
-    endpoint with the same name as the session is used.
+    Match by process id first, from the session's process up through its ancestors. Then match by name.
     """
     by_process = {_process_of(row): row for row in attached}
     nearest = next((by_process[pid] for pid in found.ancestry if pid in by_process), None)
@@ -105,11 +104,11 @@ def _process_of(row: EndpointRow) -> int | None:
 
 
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
-    """Return True if prompts for `terminal` may use the agent's own message channel instead.
+    """Return True if prompts for `terminal` may be sent through the agent program's own API.
 
-    This is allowed for tmux and pty endpoints, where it avoids typing. It is also allowed for a command
-    endpoint named after the session, which Tessera's Codex hook registered. Any other command or file
-    endpoint was chosen by the user, so it is used as registered.
+    That is preferred to typing into a tmux pane or pty. It is also allowed if Tessera's Codex hook made the
+    registration, which then has the session's name. If the user registered a delivery command or file, that
+    choice is respected.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
@@ -119,9 +118,9 @@ def _is_process(row: EndpointRow, session: Session) -> bool:
 
 
 def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
-    """Build the endpoint row for an agent session that runs outside any registered terminal.
+    """Build the database row that registers a discovered agent session for wake-up prompts.
 
-    `same` is the existing row for the session's process, if any. It is updated instead of replaced.
+    If the session's process already has a row (`same`), return an updated copy with the same id.
     """
     target = json_text({name: getattr(session, name) for name in _TARGET_FIELDS})
     if same is not None:
@@ -167,10 +166,9 @@ def _step(
 
 
 def _write(tx: Transaction, step: _Step) -> None:
-    """Apply the database writes that `step` plans for one agent session.
+    """Save the planned changes to one agent session's registration (endpoint).
 
-    Mark the session's old endpoints (registrations) as replaced, save its current endpoint, and reassign the
-    wake-up prompts in `step.moving` to the current endpoint.
+    Earlier registrations are marked as replaced, and the prompts in `step.moving` move to the current one.
     """
     endpoint_id = step.endpoint.endpoint_id
     for row in step.ending:

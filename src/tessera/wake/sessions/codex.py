@@ -1,8 +1,8 @@
 """Codex sessions, which receive messages through `codex queue`.
 
-Most Codex terminals leave the agent's work to a background server, which also lists the open conversations. A
-terminal started with `--no-daemon`, `-c` or `--dangerously-bypass-hook-trust` runs the agent itself. Such a
-terminal accepts queued messages only after the user has sent a first message.
+Codex normally runs the agent in a background server, which also lists the open conversations. A Codex
+terminal UI started with `--no-daemon`, `-c` or `--dangerously-bypass-hook-trust` runs the agent itself. Such
+a terminal accepts queued messages only after the user has sent a first message.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ def find(homes: Iterable[Path]) -> list[Session]:
 
 
 def _of_home(home: Path, terminals: list[psutil.Process]) -> Iterable[Session]:
-    """Return the most recently opened conversation of each Codex terminal.
+    """Return the latest conversation of each Codex process that uses the config directory `home`.
 
-    A terminal can have several, because the previous conversation stays open for a minute after `/new`.
+    A process can have several, because the previous conversation stays open for a minute after `/new`.
     """
     served = list(_served(home, terminals))
     pids = {session.pid for session in served}
@@ -83,10 +83,9 @@ def _served(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
 
 
 def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session]:
-    """Yield the sessions of the Codex terminals that do not use the background server.
+    """Yield the sessions of Codex processes that run without Codex's shared daemon.
 
-    Such a terminal keeps a lock file open for each conversation. The file is named after the conversation's
-    id.
+    Such a process keeps a lock file open for each conversation, named after the conversation's id.
     """
     for name, terminal in running_programs.holders(os.path.realpath(home / _LOCKS), terminals).items():
         thread_id = name.removesuffix(".lock")
@@ -186,8 +185,8 @@ def _queue(session: Session, text: str) -> Result:
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
     """Return the wake-up prompt ids in `message_ids` that appear in the session's transcript.
 
-    This call can have a side effect. Codex pauses its own message queue after an interruption, and if one of
-    the other prompts is stuck there, Codex is told to start on it.
+    As a side effect, this may resume Codex's message queue, which Codex pauses after an interruption. That
+    happens if a prompt in `message_ids` is stuck in the queue.
     """
     wanted = set(message_ids)
     found = await asyncio.to_thread(_delivered, session, wanted)
@@ -202,7 +201,7 @@ def _delivered(session: Session, message_ids: set[str]) -> set[str]:
 
 
 async def _release_held(session: Session, message_ids: set[str]) -> None:
-    """Make Codex start on a wake-up prompt that is stuck in Codex's own message queue.
+    """Make Codex process a wake-up prompt that is stuck in Codex's own message queue.
 
     When the agent is interrupted, Codex pauses that queue until the user sends a message. If the queue also
     contains the user's own messages, this function leaves it paused.
@@ -217,8 +216,8 @@ async def _release_held(session: Session, message_ids: set[str]) -> None:
 def _held(session: Session, message_ids: set[str]) -> str | None:
     """Return Codex's id for a wake-up prompt that is stuck in Codex's message queue, or None.
 
-    A prompt is stuck if it is first in the queue, the queue holds only wake-up prompts, and the conversation
-    is idle. Only the prompts in `message_ids` are considered.
+    An idle conversation with queued messages means that Codex has paused the queue. Return the first queued
+    message only if it is in `message_ids` and the user has no messages of their own in the queue.
     """
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":
@@ -235,7 +234,7 @@ def _start(session: Session, queued_id: str) -> None:
 
 
 def diagnose(home: Path) -> str | None:
-    """Describe why sessions in a configuration directory cannot be discovered.
+    """Explain why Tessera cannot list the Codex sessions that use the config directory `home`.
 
     Returns None if there is no problem or Codex is not running.
     """

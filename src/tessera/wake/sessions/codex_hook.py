@@ -1,7 +1,7 @@
 """Hook-based registration of sessions for older Codex releases.
 
-Codex 0.177 lists its open conversations, so the service can discover them. With earlier releases, the
-session-start hook registers the session as an endpoint.
+Codex 0.177 lists its open conversations, so the wake service finds them by itself. Earlier releases do not,
+so a hook registers each session when it starts.
 """
 
 from __future__ import annotations
@@ -44,11 +44,10 @@ def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
 def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]) -> str | None:
     """Register a Codex session to get wake-up prompts through `codex queue`. Return its endpoint id.
 
-    The command uses the session's executable, configuration directory and PATH.
+    `codex queue` will run with the session's executable, configuration directory and PATH.
 
-    Returns None without registering for `codex exec`, and for a session outside any known repository. Also
-    returns None for a session that runs in the Codex server, because the service discovers those sessions
-    itself.
+    Some sessions are skipped, and None is returned: `codex exec` runs, sessions outside any known repository,
+    and sessions in the Codex server, which the wake service finds by itself.
     """
     session, folder = payload.get("session_id"), payload.get("cwd")
     if not isinstance(session, str) or not isinstance(folder, str):

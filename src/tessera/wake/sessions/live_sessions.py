@@ -1,8 +1,8 @@
-"""Discovery of live agent sessions and their endpoints.
+"""Find the running agent sessions that can receive wake-up prompts.
 
 Sessions need no registration. They are found through the agent programs' configuration directories, and
-matched to a repository by their working directory. A session inside an attached terminal uses that terminal's
-endpoint.
+matched to a repository by their working directory. If the user registered a session's terminal, the session
+shares that registration.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ def homes_of(name: str, program: Program, environ: Mapping[str, str]) -> set[Pat
 class LiveSessions:
     """Finds and tracks the running agent sessions of the current user.
 
-    The constructor takes two callables. `run` executes a store operation, and `run_blocking` calls any
-    function on the store's thread.
+    The constructor takes two callables that run on the wake database's thread: `run` for transactions, and
+    `run_blocking` for any other function.
     """
 
     def __init__(
@@ -65,9 +65,9 @@ class LiveSessions:
         self._endpoints: dict[str, str] = {}  # Session name -> endpoint id.
 
     def add_home(self, program: str, home: Path) -> None:
-        """Add a configuration directory to future scans for sessions.
+        """Also search the agent configuration directory `home` for sessions from now on.
 
-        The directory comes from a hook that runs inside the agent.
+        This is how sessions with a non-default directory are found, once their hooks report it.
         """
         homes = self._reported_homes.get(program)
         if homes is not None and home not in homes:
@@ -110,7 +110,7 @@ class LiveSessions:
         return None if name is None or name not in self._found else self._found[name].session
 
     def endpoint_of(self, program: str, session_id: str) -> str | None:
-        """Return the id of a session's endpoint, or None."""
+        """Return the id under which an agent session is registered for wake-up prompts, or None."""
         return self._endpoints.get(f"{program} {session_id}")
 
     async def refreshed(self, session: Session) -> Session | None:

@@ -25,8 +25,8 @@ def processes(program: str) -> list[psutil.Process]:
 def _is_confined(process: psutil.Process) -> bool:
     """Return True if a process is in a Linux sandbox that this process is not in.
 
-    Such a process must not be sent prompts. Delivery runs the process's executable or uses its files from
-    outside the sandbox, which would give the process a way to escape.
+    A sandboxed agent must not be sent wake-up prompts. To deliver one, Tessera would run or use files that
+    the agent controls, which would let the agent escape its sandbox.
     """
     if sys.platform != "linux":
         return False

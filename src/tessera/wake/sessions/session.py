@@ -1,7 +1,7 @@
 """The `Session` type and the interface that each agent program's module implements.
 
-A session is a conversation that is open in a running agent process. It receives text through the program's
-own socket, queue or server instead of through its terminal.
+A session is a conversation that is open in a running agent process. Prompts reach a session through the
+program's own socket, queue or server instead of through its terminal.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Status = Literal["idle", "busy", "blocked", "unknown"]
 
 @dataclass(frozen=True, slots=True)
 class Session:
-    """A live session as reported by its program. All fields are JSON-serializable."""
+    """A conversation that is open in an agent program, such as Claude Code. JSON-serializable."""
 
     program: str  # claude, codex or opencode
     session_id: str  # The program's own id, which is stable when the conversation is resumed.
@@ -75,7 +75,7 @@ class Program(Protocol):
         """
 
     async def taken(self, session: Session, message_ids: Iterable[str]) -> set[str]:
-        """Return the ids in `message_ids` of the wake-up prompts that the agent has received.
+        """Return the subset of `message_ids` that the agent has received.
 
         The evidence is the agent program's own record, such as Claude Code's transcript. Returns an empty set
         if there is no such record. The service calls this repeatedly until the prompts are acknowledged.
