@@ -56,7 +56,7 @@ def test_every_input_changes_the_hash(place: int, bit: int, more: int) -> None:
 )
 def test_invalid_entity_ids_are_rejected(name: str) -> None:
     """An entity id has exactly one valid spelling."""
-    with pytest.raises(ValueError, match="entity"):
+    with pytest.raises(ValueError, match="account or topic id"):
         entity(name)
 
 

@@ -161,7 +161,7 @@ def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: P
 
 
 def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: list[VerifiedProof]) -> None:
-    """Mark proofs as verified, skipping any that another process has already marked."""
+    """Record that stored claims match the claim log, skipping any that are already marked."""
     grants.require_admin(caller)
     new = [
         proof for proof in request if tx.one("claim_named", claim_id=proof.claim_id).proof_status == "pending"

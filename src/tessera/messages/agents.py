@@ -19,7 +19,7 @@ AGENTS: Final = "agents"
 
 
 class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """An agent's declaration, as stored in `agent.json`.
+    """An agent's id, address and status, as stored in `agent.json`.
 
     An agent created before ids were introduced has no id, and is known as `<host>.<identity>`.
     """

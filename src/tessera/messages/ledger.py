@@ -268,7 +268,7 @@ def require_newest(record: Record, newest: Record | None) -> None:
 
 
 def as_active(record: Record) -> Active:
-    """Build the contents of `active.json`, which points to the record that is being sent."""
+    """Build the contents of `active.json`, which marks `record` as the message being sent."""
     return Active(1, record.filename, ledger_documents.digest(record))
 
 

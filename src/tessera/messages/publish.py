@@ -38,7 +38,7 @@ from tessera.messages.mailboxes import Boxes
 
 @dataclass(slots=True)
 class Publication:
-    """A message that is being sent, with the ledger and mailboxes that it is written to.
+    """A message that is being sent, with the sender's ledger and the recipient's mailboxes.
 
     `recipient` is None if the sender's ledger already shows that the message was delivered.
     """

@@ -95,7 +95,10 @@ def _read_home(catalog: Catalog, home: Directory) -> History:
 
 
 def walk(ledger: Ledger) -> History:
-    """Validate a locked ledger and return its history. Raises `LedgerDamaged` or `OSError`."""
+    """Validate an agent's ledger files and return the messages that the agent has sent.
+
+    The caller must hold the ledger's lock. Raises `LedgerDamaged` or `OSError`.
+    """
     index = ledger.index()
     if index is None:
         ledger.require_empty()
@@ -149,7 +152,7 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
 
 
 def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
-    """Return True if a send committed its message but has not yet deleted its file in `pending/`."""
+    """Return True if a message is recorded as sent, but its copy in `pending/` is not deleted yet."""
     record = intent.record
     if record is None or intent.active is not None or ledger.row(record.filename) is None:
         return False

@@ -66,7 +66,7 @@ class Sender:
 
 
 def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draft) -> str:
-    """Publish a message from one agent to another and return its filename.
+    """Deliver a message from one agent to another and return its filename.
 
     A repeated idempotency key returns the original filename, or raises `IdempotencyConflict` if the content
     differs. Without a key, repeating an interrupted send completes it instead of sending a duplicate.

@@ -39,7 +39,7 @@ class Report(Struct, frozen=True):
 
 
 def verify(catalog: Catalog, subjects: Iterable[Subject]) -> Iterator[AgentReport]:
-    """Verify each agent's ledger and yield its report."""
+    """Check each agent's record of sent messages for damage, and yield one report per agent."""
     contested = catalog.contested()
     for subject in subjects:
         yield _report(catalog, subject, contested)

@@ -55,11 +55,7 @@ class WakeReceipt(Struct, frozen=True):
 
 
 class CoordinationEngineAdapter:
-    """A client with which an external orchestrator sends wake-up prompts to running agents.
-
-    Args:
-        socket: The path of the wake service's socket. Defaults to the current user's socket.
-    """
+    """A client that lets an external orchestrator send wake-up prompts to running agents."""
 
     def __init__(self, socket: str | Path | None = None) -> None:
         self._path = socket

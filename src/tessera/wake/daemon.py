@@ -107,7 +107,7 @@ class Daemon:
         await asyncio.gather(*self._connections, return_exceptions=True)
 
     async def deliver(self) -> None:
-        """Run the dispatcher whenever work is due, until cancelled."""
+        """Deliver wake-up prompts as they become due, until cancelled."""
         dispatcher, work_pending = self._service.dispatcher, self._service.work_pending
         while True:
             work_pending.clear()

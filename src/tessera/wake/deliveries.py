@@ -43,7 +43,7 @@ class Delivery(msgspec.Struct, frozen=True):
 
 
 def change(tx: Transaction, before: MessageRow, after: MessageRow, event: str, **data: object) -> MessageRow:
-    """Store a state transition and its event, asserting that the transition is allowed."""
+    """Save a wake-up prompt's new state and log an event, asserting that the change is allowed."""
     assert event in states.DELIVERY[before.state, after.state], (before.state, after.state, event)
     tx.save("save_message", after)
     tx.event(event, after.message_id, after.endpoint_id, json_text({"state": after.state, **data}))
@@ -189,7 +189,7 @@ def _fail(tx: Transaction, row: MessageRow, outcome: str, reason: str) -> Messag
 
 
 def sweep(tx: Transaction) -> int:
-    """Fail the attempts whose lease or acknowledgement deadline has expired, and return the count."""
+    """Fail the deliveries that timed out or were not acknowledged in time. Return how many."""
     expired = tx.all("leases_over", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
     unacknowledged = tx.all("unanswered", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
     if expired or unacknowledged:

@@ -87,7 +87,7 @@ def change(tx: Transaction, before: EndpointRow, state: str, reason: str | None)
 
 
 def set_liveness(tx: Transaction, endpoint_id: str, state: str, reason: str | None) -> None:
-    """Store the result of a liveness check if the state changed. An ended endpoint stays ended."""
+    """Record whether a registered agent session is reachable. An ended session stays ended."""
     row: EndpointRow | None = tx.one("endpoint", endpoint_id=endpoint_id)
     if row is not None and row.state not in states.ENDED and row.state != state:
         change(tx, row, state, reason)

@@ -165,7 +165,7 @@ class InvalidState(WakeError):
 
 
 class EndpointLive(WakeError):
-    """A live endpoint already has this name. Use --replace or choose another name."""
+    """A live agent session already has this name. Use --replace or choose another name."""
 
     code, status = "endpoint_live", 409
 

@@ -128,7 +128,7 @@ def load_rules(path: Path) -> list[Rule]:
 
 
 def render(rule: Rule, event: str, queue: str, task_id: str, seq: int) -> str:
-    """Render a rule's text for an event, truncated to the body size limit."""
+    """Fill in a rule's prompt template for an event, truncating the text to the size limit."""
     text = rule.text.format_map({"event": event, "queue": queue, "task_id": task_id, "seq": seq})
     return text.encode()[:BODY_BYTES_MAX].decode(errors="ignore")
 

@@ -49,7 +49,7 @@ class EndpointRow(Row, frozen=True):
 
     @property
     def repo_names(self) -> list[str]:
-        """The repositories that the endpoint serves, decoded from `repos`."""
+        """The repositories for which this agent session receives prompts, decoded from `repos`."""
         return msgspec.json.decode(self.repos)
 
 

@@ -103,7 +103,7 @@ def running_hash(previous: bytes, row: Row, message: bytes) -> bytes:
 
 
 def checked(rows: list[Row]) -> Found:
-    """Verify the hash chain, and return each row with its decoded message."""
+    """Verify the log's hash chain, and return each entry with its decoded message."""
     found: Found = []
     previous, last_ns = bytes(48), 0
     for number, row in enumerate(rows, 1):

@@ -13,7 +13,7 @@ from tessera.wake.states import Result
 
 @dataclass(frozen=True, slots=True)
 class Liveness:
-    """The result of a liveness check: an endpoint state, with the reason if it is not `live`."""
+    """Whether a registered agent session is reachable: its state and, unless `live`, the reason."""
 
     state: str
     reason: str | None = None

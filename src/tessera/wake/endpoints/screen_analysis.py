@@ -81,7 +81,7 @@ class Screen:
 
 @dataclass(frozen=True, slots=True)
 class PromptStyle:
-    """The user's settings for recognizing a program's prompt."""
+    """The user's settings for recognizing an agent program's input line on the screen."""
 
     promptless: bool = False  # The program may show no prompt symbol.
     lines: bool = False  # The program reads plain lines and may prompt with a label such as `You:`.
@@ -89,7 +89,7 @@ class PromptStyle:
 
     @property
     def mark(self) -> re.Pattern[str]:
-        """The pattern that matches the start of a prompt."""
+        """The pattern that matches the marker at the start of the agent's input line."""
         return _MARKS[self.lines, self.shell]
 
 
@@ -136,7 +136,7 @@ def _apply_sgr(codes: str, faint: bool, reverse: bool) -> tuple[bool, bool]:
 
 
 def why_not(screen: Screen, style: PromptStyle) -> str | None:
-    """Return why nothing can be typed, or None if the cursor is at an empty prompt."""
+    """Return why nothing can be typed now, or None if the cursor is in an empty input box."""
     caret = _caret(screen)
     if caret is None or caret[1] >= len(screen.rows):
         return DIALOG if _offers_choices(screen, style) else NO_PROMPT
@@ -274,7 +274,7 @@ def _draft_above(screen: Screen, caret: tuple[int, int], style: PromptStyle) -> 
 
 
 def _continues_below(screen: Screen, row: int) -> bool:
-    """Return True if the prompt's row is empty but the user seems to have typed text on the next row."""
+    """Return True if the input box's first row is empty but the user seems to have typed below it."""
     if row + 1 >= len(screen.rows):
         return False
     text = screen.text(row + 1)

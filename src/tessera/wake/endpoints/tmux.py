@@ -46,7 +46,7 @@ _CLIENT_FORMAT: Final = "client #{client_activity} #{client_control_mode} #{sess
 
 
 class Gone(Exception):
-    """The pane or its server no longer exists."""
+    """The tmux pane or its server no longer exists."""
 
 
 class TmuxTarget(msgspec.Struct, frozen=True):

@@ -37,7 +37,7 @@ _NO_TERMINAL: Final = frozenset({"exec", "e", "app-server", "exec-server", "mcp-
 
 
 def find(homes: Iterable[Path]) -> list[Session]:
-    """Return the conversation shown in each open terminal.
+    """Return the conversation shown in each running Codex terminal UI.
 
     `codex exec` runs are excluded, because Codex drops messages queued for them.
     """

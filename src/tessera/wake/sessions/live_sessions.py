@@ -105,7 +105,7 @@ class LiveSessions:
             await asyncio.wait({self._background_scan})
 
     def of_endpoint(self, endpoint_id: str) -> Session | None:
-        """Return the session assigned to an endpoint in the last scan, or None."""
+        """Return the running agent session that is registered under `endpoint_id`, or None."""
         name = next((name for name, bound in self._endpoints.items() if bound == endpoint_id), None)
         return None if name is None or name not in self._found else self._found[name].session
 
