@@ -136,8 +136,8 @@ class AsyncVerbs:
     async def enqueue(self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[TaskFields]) -> str:
         """Add a task to a queue.
 
-        `queue`, `kind` and `brief` are required. To make the call idempotent, pass a `task_id` or a
-        `unique_key`.
+        `queue`, `kind` and `brief` (the input) are required. To make the call idempotent, pass a `task_id` or
+        a `unique_key`.
 
         Args:
             spec: The same fields as a dict. Keyword arguments take precedence.
@@ -251,7 +251,7 @@ class AsyncVerbs:
     async def child_results(self, task_id: str, after: int = 0, limit: int = 1000) -> models.ChildResults:
         """List one page of a task's children with their outputs, in order of creation.
 
-        A requeued child is represented by its latest successor. A page may have fewer than `limit` children
+        For a requeued child, the task that replaced it is listed. A page may have fewer than `limit` children
         if their outputs are large.
 
         Args:
@@ -260,8 +260,8 @@ class AsyncVerbs:
             limit: The maximum number of children per page, up to 1,000.
 
         Returns:
-            The `children`, the `cursor`, and whether there are `more`. A finished child that has no output
-            has an `error`, even if it is done.
+            The `children`, the next `cursor`, and a `more` flag. A child has an `error` if it failed or was
+            cancelled, or if its output is corrupt or was removed by retention.
 
         Raises:
             NotFound: The task does not exist.
@@ -407,7 +407,7 @@ class AsyncVerbs:
         and end it with `submit`, `split`, `park` or `release`. `Worker` does all of this for you.
 
         Args:
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
             effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
@@ -453,7 +453,7 @@ class AsyncVerbs:
         """Lease the next ready task or, if there is none, return when to try again.
 
         Args:
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the lease and the event log.
             kinds: Claim only tasks of these kinds.
             effect_classes: Claim only tasks whose `effect_class` (allowed side effects, such as "read") is
@@ -495,7 +495,7 @@ class AsyncVerbs:
         """Lease several ready tasks in one request.
 
         Args:
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
@@ -539,7 +539,7 @@ class AsyncVerbs:
         """Lease several ready tasks or, if there are none, return when to try again.
 
         Args:
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the lease and the event log.
             limit: The maximum number of tasks, from 1 to 100.
             kinds: Claim only tasks of these kinds.
@@ -580,8 +580,8 @@ class AsyncVerbs:
     ) -> models.Lease:
         """Extend a lease and optionally report progress.
 
-        Call this at least every `lease.heartbeat_seconds`. A lease cannot be extended past its hard deadline,
-        which is set by the queue's `lease_seconds`.
+        Call this at least every `lease.heartbeat_seconds`. Unless you pass `renew`, the lease still ends at
+        its hard deadline, which is set by the queue's `lease_seconds`.
 
         Args:
             task_id: The leased task's id.
@@ -703,7 +703,7 @@ class AsyncVerbs:
 
         Args:
             submits: One dict per result, with the arguments of `submit`.
-            queue: The queue to claim from. Several queues are served in proportion to their `weight`.
+            queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
             worker: The worker's name, which is recorded in the leases and the event log.
             limit: The maximum number of tasks to lease, from 1 to 100.
             kinds: Claim only tasks of these kinds.
@@ -852,13 +852,13 @@ class AsyncVerbs:
     async def read_lease(
         self, task_id: str, fencing_token: int, part: str, first: int = 0, length: int = 4096
     ) -> models.LeaseText:
-        """Read part of an active lease's data, such as the task's input, in chunks of JSON text.
+        """Read one field of an active lease as JSON text, a chunk at a time.
 
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
-            part: "brief", "children", "dependencies", "inputs", "instructions", "notes", "questions" or
-                "checkpoint".
+            part: "brief" (the task's input), "inputs" (the values that it was resumed with), "children",
+                "dependencies", "instructions", "notes", "questions" or "checkpoint".
             first: The byte offset to start at.
             length: The maximum number of bytes, up to 65,536.
 
@@ -949,7 +949,8 @@ class AsyncVerbs:
     ) -> models.Job:
         """Record the status, usage or cost of an LLM call (a "job"). Omitted values are unchanged.
 
-        If a job is marked as cancelled while its lease is still active, the attempt at the task fails.
+        Each job belongs to one attempt at a task. Marking the job as cancelled fails that attempt, if it is
+        still running.
 
         Args:
             job_id: The id given to `register_job`.
@@ -1223,10 +1224,9 @@ class AsyncVerbs:
     ) -> models.SharedLimit:
         """Set a concurrency or rate limit on a resource, such as a provider's account, in all queues.
 
-        Pausing the resource in one queue (see `pause_starts`) then pauses it in all queues. The limit also
-        covers queues that are defined later. Existing leases continue, and count towards it. Limits of single
-        queues apply as well. This replaces any earlier shared limit with the same name. Requires admin
-        permission for all queues.
+        The limit covers current and future queues, in addition to any limits of their own. Running tasks
+        continue and count towards it. It replaces any earlier shared limit on `resource`. Once a resource has
+        a shared limit, `pause_starts` pauses it in all queues. Requires admin permission for all queues.
 
         Args:
             resource: The resource that tasks name in `uses`. A pattern such as "account:*" gives each
@@ -1261,12 +1261,13 @@ class AsyncVerbs:
     async def shared_limits(
         self, resource: str | None = None, *, limit: int = 100, after: str | None = None
     ) -> models.SharedLimits:
-        """Get the limits that apply across all queues.
+        """Get the concurrency and rate limits that apply across all queues.
+
+        Requires admin permission for all queues, unless `resource` is given.
 
         Args:
-            resource: Return only the limit that applies to this name or pattern, and omit current usage. Any
-                API key can do this. The whole list requires admin permission for all queues.
-            limit: The maximum number of resources per page, up to 1,000.
+            resource: Look up only this resource name or pattern, without its current usage.
+            limit: The page size, up to 1,000 resources.
             after: The `next` cursor of the previous page.
 
         Returns:
@@ -1407,7 +1408,8 @@ class AsyncVerbs:
     ) -> models.Question:
         """Ask a person or another agent about a leased task, without giving up the lease.
 
-        Poll `question` for the answer. To stop working until the answer arrives, use `park` instead.
+        Poll `store.question(question_id)` for the answer. To stop working until the answer arrives, use
+        `park` instead.
 
         Args:
             task_id: The leased task's id.
@@ -1580,7 +1582,8 @@ class AsyncVerbs:
     ) -> models.StepsRecorded:
         """Record the results of steps, so that a later attempt can replay them.
 
-        The first write of a key wins. A step with tokens or a cost also counts in `costs`, once.
+        If a step's key is already recorded, the new data is ignored. A step's tokens and cost are included in
+        the store's cost reports.
 
         Args:
             task_id: The leased task's id.
@@ -1592,7 +1595,7 @@ class AsyncVerbs:
                 and `cost_usd`.
 
         Returns:
-            In `existing`, the keys that were already recorded. Their earlier steps are kept.
+            A response whose `existing` field lists the keys that were already recorded.
 
         Raises:
             NotFound: The task does not exist.
@@ -1615,13 +1618,15 @@ class AsyncVerbs:
 
         Raises:
             NotFound: The task does not exist.
-            Forbidden: The key belongs to a workspace and does not hold the task's lease.
+            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: A stored step is corrupt.
         """
         return await self._call("steps", task_id=task_id, after=after, limit=limit)
 
     async def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
-        """Store part of a step's output. It is deleted after an hour, unless a recorded step refers to it.
+        """Upload one chunk of a step's output that is too large to pass to `record_steps` directly.
+
+        The chunk is deleted after an hour, unless a recorded step refers to it.
 
         Args:
             task_id: The leased task's id.
@@ -1629,7 +1634,7 @@ class AsyncVerbs:
             data: Up to 16 MiB.
 
         Returns:
-            The SHA-256 in hex, for a step's `blobs`.
+            The chunk's SHA-256 in hex. List it in the step's `blobs` field when calling `record_steps`.
 
         Raises:
             NotFound: The task does not exist.
@@ -1652,7 +1657,7 @@ class AsyncVerbs:
 
         Raises:
             NotFound: The task does not exist, or does not have the blob.
-            Forbidden: The key belongs to a workspace and does not hold the task's lease.
+            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: The stored bytes are corrupt.
         """
         return _joined(await self._call_raw("step_blob", task_id=task_id, sha256=sha256))
@@ -1679,7 +1684,7 @@ class AsyncVerbs:
             since: The start of the period (RFC 3339). Default: an hour before `until`.
             until: The end of the period (RFC 3339). Default: now. The period is widened to whole buckets.
             bucket_seconds: The length of a bucket, in whole minutes. It must be whole hours if the period
-                starts over 26 hours ago, and a day if over 35 days ago. Default: suits the period.
+                starts over 26 hours ago, and a day if it starts over 35 days ago. Default: automatic.
             by: Return a series for each "queue", "worker" or "model".
             queue: Only this queue.
             worker: Only this worker.
@@ -1690,8 +1695,8 @@ class AsyncVerbs:
             totals_only: Omit the values of each bucket.
 
         Returns:
-            The `total` and each of the `series`. `complete` is False while history is still being counted.
-            A service does that in the background. Without one, call `update_statistics`.
+            The `total` and each of the `series`. `complete` is False if some events are not included yet.
+            A running service catches up by itself. Otherwise, call `update_statistics`.
 
         Raises:
             InvalidRequest: The period is empty, too long ago, or has too many buckets.
@@ -1717,7 +1722,7 @@ class AsyncVerbs:
         A running service does this automatically.
 
         Returns:
-            The number `counted`, and whether there are `more`.
+            The number of items added (`counted`). If `more` is True, call this again.
 
         Raises:
             InvalidRequest: The store was opened over HTTP.
@@ -1735,9 +1740,9 @@ class AsyncVerbs:
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
-                    (claiming a workspace's tasks with `claim_next` or `claim_task`). Default: none.
+                    (claiming one tenant's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
-                workspace_id: The workspace of a key with the "agent:runtime" scope.
+                workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
                 approval: An approval from `issue_approval`. Required if `effect_classes` includes "public"
                     (side effects that are visible to the outside world).
 
@@ -1757,7 +1762,8 @@ class AsyncVerbs:
     async def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
         """Approve the creation of one API key that permits "public" side effects, such as publishing.
 
-        The approval is valid for one hour, for a single use, and only for exactly these permissions.
+        This is a separate step so that an admin key alone cannot grant such access. The approval is valid for
+        one hour, for a single use, and only for exactly these permissions.
 
         Args:
             **grant: The permissions of the key, as they will be passed to `issue_key`.
@@ -1766,9 +1772,9 @@ class AsyncVerbs:
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
-                    (claiming a workspace's tasks with `claim_next` or `claim_task`). Default: none.
+                    (claiming one tenant's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
-                workspace_id: The workspace of a key with the "agent:runtime" scope.
+                workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
 
         Returns:
             The `approval` to pass to `issue_key`, and its expiry time.
@@ -1981,9 +1987,8 @@ class AsyncVerbs:
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: Mark the blob as the content of an object (a versioned file in a bucket). Retention
-                then removes the blob together
-                with the last object version that uses it. Used when importing an export.
+            for_object: Used by imports. Marks the blob as the content of a file in a bucket, so that
+                it is deleted together with the last file version that uses it.
 
         Returns:
             The SHA-256 in hex, which identifies the blob.
@@ -2258,18 +2263,20 @@ class AsyncVerbs:
         lease_seconds: int | UnsetType | None = UNSET,
         accounts: Iterable[str] | UnsetType = UNSET,
     ) -> models.Role:
-        """Create a role in a workspace, or update the given settings. Requires admin permission.
+        """Create or update a role: a group of agents that compete for the same tasks in a workspace.
+
+        The agents post their claims to the role's topic, an ordered log that decides who gets each task.
+        Requires admin permission.
 
         Args:
-            workspace_id: The workspace's id.
+            workspace_id: The id of the workspace (tenant).
             role_id: An id that starts with "role_".
             name: The display name.
-            topic_id: The topic (an ordered message log) to which agents in this role post claims. Defaults to
-                a new topic in the store's
-                own log. A role's topic cannot be changed later.
+            topic_id: The role's topic, which cannot be changed later. Defaults to a new topic in the
+                store's built-in log.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: The ids of the Hedera accounts whose claims count. Messages that other accounts post to
-                the topic are ignored.
+            accounts: For a topic on the Hedera public ledger, the accounts that may post claims. Messages
+                from other accounts are ignored.
 
         Returns:
             The role.
@@ -2408,7 +2415,7 @@ class AsyncVerbs:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Try to claim a specific task in a workspace.
+        """Try to claim a specific task for one of the agents of a workspace (tenant).
 
         The claim is published to an ordered log. If several agents claim the same task, the order of their
         messages in the log decides who gets it.
@@ -2417,7 +2424,7 @@ class AsyncVerbs:
             task_id: The task's id.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The roles in which the agent acts. Defaults to all of the agent's roles.
+            role_ids: The agent's roles to claim with (each task requires one). Defaults to all of them.
             lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
                 setting if the role has none.
 
@@ -2483,7 +2490,8 @@ class AsyncVerbs:
     ) -> models.Claims:
         """List one page of the claims made with `claim_next` or `claim_task`, oldest first.
 
-        Both successful and unsuccessful claims are listed.
+        Agents compete for a task by posting claims to an ordered log (a topic), which decides the winner.
+        Both winning and losing claims are listed.
 
         Args:
             workspace_id: Only claims in this workspace.
@@ -2513,9 +2521,10 @@ class AsyncVerbs:
     async def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of a role's claim log (its topic).
+        """Read one page of the ordered log to which a role's agents post their claims on tasks.
 
-        The messages have the format that a Hedera mirror node (the network's read API) returns.
+        A role is a group of agents, and its log is called a topic. Messages use the format of the Hedera
+        public ledger's read API.
 
         Args:
             role_id: The role's id.
@@ -2534,7 +2543,7 @@ class AsyncVerbs:
         )
 
     async def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret that hides a workspace's ids from people who read the claim log.
+        """Get the secret with which a workspace's ids are hashed in the public log of task claims.
 
         Args:
             workspace_id: The workspace's id.
@@ -2556,15 +2565,15 @@ class AsyncVerbs:
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            How many claims are now `claimed` (won), `missed` (lost) or `void` (abandoned). `verified` counts
-            the claims whose proof was confirmed against the ordered log.
+            How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
+            abandoned (`void`). `verified` counts those confirmed against the log that orders all claims.
         """
         return await self._call("recover_claims")
 
     async def search_nouns(
         self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10
     ) -> list[models.NounScent]:
-        """Search the text of records and objects ("nouns"), in any language.
+        """Run a full-text search over stored JSON records and files (together called "nouns").
 
         Args:
             query: The words to search for. Search operators are not supported.
@@ -2573,7 +2582,7 @@ class AsyncVerbs:
             limit: The maximum number of matches, up to 100.
 
         Returns:
-            The matches, best first. Each has a `ref` and a summary of at most 150 tokens.
+            The matches, best first. Each has a summary of at most 150 tokens, and a `ref` for `read_noun`.
 
         Raises:
             NotFound: The bucket does not exist.
@@ -2584,11 +2593,11 @@ class AsyncVerbs:
         return found.nouns
 
     async def noun(self, ref: str, *, home: str | None = None) -> models.Noun:
-        """Get the metadata of a record or object found by `search_nouns`.
+        """Get the metadata of a "noun": a stored JSON record or file, as found by `search_nouns`.
 
         Args:
             ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
-            home: "store" or "bucket". Needed only if a store and a bucket have the same name.
+            home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
 
         Returns:
             The title, size, content type and latest versions, without the text.
@@ -2607,14 +2616,14 @@ class AsyncVerbs:
         version: int | None = None,
         home: str | None = None,
     ) -> models.NounText:
-        """Read a byte range of the text of a record or object.
+        """Read a byte range of the text of a "noun": a stored JSON record or file.
 
         Args:
             ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
             first: The byte offset to start at.
             length: The maximum number of bytes, up to 65,536.
             version: The version to read. Defaults to the latest.
-            home: "store" or "bucket". Needed only if a store and a bucket have the same name.
+            home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
 
         Returns:
             The `text`, and the `next` offset to pass as `first`, which is None at the end.
@@ -2635,7 +2644,7 @@ class AsyncVerbs:
             limit: The maximum number of results, up to 100.
 
         Returns:
-            Records from the store `tessera.reflexes` in `matches`, and similar dead tasks in `warnings`, most
+            The relevant saved procedures in `matches`, and similar dead tasks in `warnings`, most
             similar first.
         """
         return await self._call("match_reflex", query=query, limit=limit)
@@ -2750,7 +2759,7 @@ class AsyncVerbs:
         Returns:
             A summary with the `change_id`. `requeued` maps each old task id to its successor's id.
             `passed_over` gives the reason for each skipped task. `warnings` reports tasks that are still
-            missing another task's result.
+            missing the result of a child or dependency.
         """
         from tessera.triage.bulk_requeue import BulkRequeue
 
@@ -2847,7 +2856,7 @@ class AsyncVerbs:
             queue: The queue to move the tasks to.
             delay_seconds: Seconds from now until the tasks can be claimed. 0 removes the delay.
             cancel_after_seconds: Seconds from now until the tasks are cancelled. 0 means never.
-            undo: Instead of editing, revert the edits of the change with this id.
+            undo: Used by `undo_change`: the id of a bulk change whose edits are reverted.
             change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
                 calls.
 
@@ -2911,7 +2920,7 @@ class AsyncVerbs:
 
         - A requeue is undone by cancelling the new tasks, except those that a worker has already claimed.
         - A cancellation is undone by requeuing the tasks.
-        - Dismissed tasks appear in `failures` again, and edited tasks get their old values back.
+        - Tasks hidden by `dismiss_tasks` appear in `failures` again. Edits are reverted.
 
         The undo uses several transactions.
 
@@ -3007,7 +3016,7 @@ class AsyncVerbs:
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
-            InvalidState: The queue belongs to a workspace. A workspace's tasks are always kept.
+            InvalidState: The queue belongs to a workspace (tenant), whose tasks are always kept.
         """
         return await self._call("set_retention", what=what, name=name, days=days)
 
@@ -3015,9 +3024,9 @@ class AsyncVerbs:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            The retention periods (`terms` and `transcript_terms`), and how many items were removed under
-            each. The receipts of removed tasks are kept in a Merkle tree, and the response includes that
-            tree's signed root hash.
+            The retention periods, each with the number of items removed so far. Those for transcripts are
+            in `transcript_terms`, and all others are in `terms`. A signed Merkle root hash is included, as
+            proof of the results that removed tasks had submitted.
         """
         return await self._call("retention")
 
@@ -3039,7 +3048,7 @@ class AsyncVerbs:
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
-            InvalidState: The queue belongs to a workspace. A workspace's tasks are always kept.
+            InvalidState: The queue belongs to a workspace (tenant), whose tasks are always kept.
         """
         return await self._call("expired", what=what, name=name, days=days)
 
@@ -3128,14 +3137,14 @@ class AsyncVerbs:
         Args:
             entries: Up to 1,000 entries, in export order.
             finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
-                that call while the response's `left` is True.
+                that call while the response's `left` field is True, which means that work remains.
             queues: The queues that `finish` applies to. Defaults to all.
-            conflicts: The `conflicts` returned by earlier calls: names that the store already uses for
-                different data. Entries that belong to these names are skipped.
+            conflicts: Pass on the `conflicts` from earlier responses. They identify items that already
+                exist here with different data, and whose remaining entries must be skipped.
 
         Returns:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
-            `passed_over` gives the reason for each skipped entry.
+            `passed_over` gives the reason for each entry that could not be imported.
         """
         optional = {} if queues is None else {"queues": list(queues)}
         if conflicting := list(conflicts):
