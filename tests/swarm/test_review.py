@@ -228,7 +228,7 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     prompt = swarm.prompts("one")[2]
     assert "Start over.\n\na.py:1 (removed line):\n> -old = 0\nWhy: is this gone?" in prompt
     assert "Start over." in reviewer.prompts[2]
-    assert "is not the commit that waits" in cli.run(*shlex.split(approve)[1:], code=1)
+    assert "is not the commit under review" in cli.run(*shlex.split(approve)[1:], code=1)
     assert "--commit" in cli.run("review", "approve", "one", code=1)
     with pytest.raises(InvalidRequest, match="commit"):
         project.store.resume("land:again2:one", {"commit": stale, "decision": "approve"})
