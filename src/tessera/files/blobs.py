@@ -36,8 +36,9 @@ class StagedBlob(Struct, frozen=True):
 class BlobStatus(Struct, frozen=True):
     """The result of checking whether a blob is already stored.
 
-    `size` is set if the blob is stored and intact. `damaged` is set if the stored bytes no longer match the
-    hash. It is the id under which those bytes were uploaded.
+    Attributes:
+        size: The blob's size, if it is stored and intact.
+        damaged: The upload id of the stored copy, if that copy no longer matches its hash.
     """
 
     size: int | None = None

@@ -1,8 +1,8 @@
 """Parse and build HTTP `Range` headers (RFC 9110 §14).
 
-A single range is supported: `bytes=a-b`, `bytes=a-` or `bytes=-n`. As the RFC allows, a header that is
-malformed, uses another unit or lists several ranges is ignored, and the whole content is served. So is a
-suffix range on an empty blob, which has no valid `Content-Range`.
+A single range is supported: `bytes=a-b`, `bytes=a-` or `bytes=-n`. As the RFC allows, the whole content is
+served if the header is malformed, uses another unit or lists several ranges. `bytes=-n` is also ignored if
+the content is empty.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def header_for(start: int | None, stop: int | None) -> str | None:
     if start < 0 and stop is None:
         return f"bytes={start}"
     if start < 0 or (stop is not None and stop <= start):
-        raise ValueError("stop must be greater than start; if start is negative, omit stop")
+        raise ValueError("`stop` must be greater than `start`; if `start` is negative, omit `stop`")
     return f"bytes={start}-" if stop is None else f"bytes={start}-{stop - 1}"
 
 

@@ -17,8 +17,8 @@ OCTETS = names.OCTETS
 class PutBlob(Model, frozen=True):
     """A request to store a blob. The content is sent separately.
 
-    `for_object` marks the blob as the content of a file in a bucket (an object), and is set when importing an
-    export. The retention policy deletes such a blob once no object uses it.
+    If `for_object` is true, the blob may be deleted once no file in a bucket refers to it. Imports set this
+    flag when they load the content of such files.
     """
 
     for_object: bool = False

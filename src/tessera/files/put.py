@@ -54,7 +54,8 @@ def put_object(request: PutObject, sha256: str | None = None) -> Operation[Objec
 def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str | None) -> Operation[Any]:
     """Store the content in chunks, then run the `publish` operation to make it visible to readers.
 
-    No chunks are written if `sha256` names an intact blob. On failure, the upload is discarded.
+    If content with the hash `sha256` is already stored and intact, it is not stored again. On failure, the
+    upload is discarded.
     """
     upload = Upload(partial(VerbStep, _STAGE))
     try:
@@ -76,7 +77,7 @@ def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str
 class Upload:
     """An upload in progress, with its chunk count, size and running hash.
 
-    `stage_step` is called with each chunk. It returns the database step that stores the chunk.
+    `stage_step(chunk)` must return a `VerbStep`: a request for the engine to store that chunk.
     """
 
     def __init__(self, stage_step: Callable[[blobs.Chunk], VerbStep]) -> None:
@@ -105,7 +106,10 @@ class Upload:
         return sha256 or self._digest.hexdigest()
 
     def staged(self, sha256: str, damaged: str | None) -> Staged:
-        """Return the finished upload's hash, size and id, which are needed to turn it into a blob."""
+        """Describe the finished upload, so that it can be turned into a blob.
+
+        `damaged` is the upload id of a corrupt copy that this upload replaces, if there is one.
+        """
         return Staged(sha256, self._size, self._chunks, self.name, damaged)
 
     def discard(self) -> Operation[None]:

@@ -128,11 +128,10 @@ def chunks_in(size: int) -> int:
 def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_alone: bool) -> None:
     """Turn uploaded chunks into a blob that readers can see.
 
-    If `stands_alone` is False, the blob only backs a file in a bucket, and may be deleted once no file uses
-    it.
+    If the blob already exists, the upload is discarded, unless it is needed to replace a damaged copy.
+    Background cleanup deletes the unused chunks later.
 
-    If an intact copy already exists, the upload is marked as expired, and `sweep` deletes it later. If the
-    existing copy is damaged, the upload replaces it, and `sweep` deletes the damaged chunks instead.
+    If `stands_alone` is False, the blob may be deleted once no file in a bucket refers to it.
     """
     staged, blob = prepared.staged, prepared.known
     if blob is None:
@@ -160,7 +159,7 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
 def sweep(tx: Transaction, runtime: Runtime) -> int:
     """Delete a few chunks of an expired upload, as part of background maintenance.
 
-    Always returns 0, the number of tasks processed.
+    Always returns 0: a maintenance step returns the number of tasks it changed, and this one changes none.
     """
     upload: UploadRow | None = tx.one("upload_left_behind", now=tx.now)
     if upload is None:

@@ -23,7 +23,7 @@ from tessera.storage.port import Transaction
 
 
 def publish_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: PublishFeed) -> Published:
-    """Append a document to a feed, creating the feed if it does not exist."""
+    """Append a JSON document to a feed (an append-only stream), creating the feed if needed."""
     grants.require_store_scope(caller)
     payload = canonical(request.payload, "payload", PAYLOAD_BYTES_MAX)
     feed: FeedRow | None = tx.one("feed_named", name=request.feed)

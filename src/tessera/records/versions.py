@@ -1,10 +1,4 @@
-"""Helpers for tracking and writing record versions within a transaction.
-
-A batch can write a key twice if the second write expects the first write's version.
-
-Records are grouped in named record stores. Clients cannot write to the stores in which Tessera keeps its own
-records; `reject_reserved_store` enforces this.
-"""
+"""Helpers for tracking and writing the versions of records (JSON documents stored by key)."""
 
 from __future__ import annotations
 

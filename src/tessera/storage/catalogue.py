@@ -1,24 +1,23 @@
-"""Loads named SQL statements from each feature's .sql files.
+"""Loads named SQL statements from the .sql files of Tessera's subpackages.
 
-A feature keeps its statements in `statements.sql` and their row types in `rows.py`. Each entry has these
-headers, then a descriptive comment, then the SQL:
+A subpackage keeps its statements in `statements.sql` and their row types in `rows.py`. Each entry has these
+headers, then a descriptive comment, then the SQL, with parameters written `:name`:
 
 - `-- name: x` names the statement.
 - `-- row: XRow` gives the row type, if the statement returns rows.
 - `-- remembered until: y, z` is optional. It caches the result until statement `y` or `z` runs.
 
-Parameters are written `:name` and bound by position at run time.
+Statements are written for SQLite, and the other databases share them where possible. Three optional files
+adapt them, matching statements by name:
 
-Statements are written for SQLite and shared with other dialects where possible. `statements_postgres.sql` and
-`statements_d1.sql` override them by name. A statement in `locks_postgres.sql` locks rows before an operation
-reads them. It has the same name as the query that reads those rows.
+- `statements_postgres.sql` and `statements_d1.sql` replace a statement on that database.
+- `locks_postgres.sql` holds SQL that locks the rows which a query is about to read.
 
-An override marked `-- rows: as arrays` writes many rows at once. It has the same parameters as the original,
-but each parameter is an array of column values.
+There are two ways to write many rows at once:
 
-A statement that writes many rows can select its input from a placeholder table, `given_rows`. On D1, that
-table becomes a JSON array parameter. On SQLite, the table is dropped from the SQL and the statement runs once
-per row.
+- A replacement marked `-- rows: as arrays` takes an array of values for each parameter.
+- A shared statement can select from the placeholder table `given_rows`. D1 fills that table from a JSON
+  array. SQLite removes `given_rows j cross join` from the SQL and runs the statement once per row.
 
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """
@@ -163,8 +162,8 @@ def load(
 ) -> Mapping[str, Statement]:
     """Load the SQL statements of the packages named in `features`, keyed by statement name.
 
-    Raises `ValueError` if a name is defined twice, or if a dialect's own .sql file uses a name that no
-    `statements.sql` defines.
+    Raises `ValueError` if a name is defined twice, or if a database-specific file such as
+    `statements_postgres.sql` overrides a statement that does not exist.
     """
     blocks = original = _blocks(features, package, "statements")
     locks: dict[str, Block] = {}
@@ -186,7 +185,7 @@ def stores() -> Mapping[str, Statement]:
 
 
 def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Block]:
-    """Return the unparsed statements from the features' `<stem>.sql` files, keyed by statement name."""
+    """Read `<stem>.sql` in each subpackage named in `features`. Return the SQL by statement name."""
     blocks: dict[str, Block] = {}
     for feature in features:
         path = package / feature / f"{stem}.sql"
@@ -201,7 +200,7 @@ def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Bloc
 
 
 def _row_type(feature: str, name: str) -> type[Row]:
-    """Find a row type by name: first in the feature's `rows.py`, then in `core`, then in other features."""
+    """Find the row class `name`, trying the subpackage `feature`, then `core`, then all others."""
     for directory in (feature, "core", *FEATURES):
         found = getattr(import_module(f"tessera.{directory.replace('/', '.')}.rows"), name, None)
         if isinstance(found, type) and issubclass(found, Row):

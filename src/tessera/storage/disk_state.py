@@ -43,7 +43,7 @@ class Disk:
         self._trouble: str | None = None
 
     def trouble(self) -> str | None:
-        """Return the reason why the disk is not writable, or None. Checks at most once per millisecond."""
+        """Return the reason why the disk is not writable, or None. The result is cached for 1 ms."""
         now_us = self._elapsed_us()
         if self._checked_us is None or now_us - self._checked_us >= DISK_CHECK_SECONDS * SECOND_US:
             self._trouble, self._checked_us = trouble(self._path, self._index), now_us
@@ -68,8 +68,8 @@ def trouble(path: str, index: int) -> str | None:
 def unwritable_reason(path: str) -> str | None:
     """Return the reason why this user cannot write a store's files, or None if they are writable.
 
-    The check opens the -wal or -shm file if there is one. It avoids the database file, because closing that
-    file would release the locks of this process's open connections.
+    The check opens the -wal or -shm file if there is one. Opening and closing the main database file would
+    release the locks of this process's SQLite connections.
     """
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):

@@ -32,7 +32,7 @@ class ForkHooks(Protocol):
     """The methods that a storage engine provides to stay safe across `fork()`."""
 
     def before_fork(self) -> None:
-        """Pause the engine before the fork."""
+        """Pause this storage engine, so that its connections are idle during the fork."""
 
     def after_fork_in_parent(self) -> None:
         """Resume the engine in the parent."""
@@ -59,11 +59,10 @@ def abandon(connection: apsw.Connection) -> None:
 
 
 def forbid_reopen(path: str, *connections: object) -> None:
-    """In a forked child, mark the store at `path` as unusable, and never close `connections`.
+    """In a forked child, refuse to open the store at `path` again, and never close `connections`.
 
-    Use this if another thread was using the connections during the fork. Closing them would harm the parent.
-    While they stay open, SQLite wrongly assumes that the child holds the parent's file locks, so reopening
-    the store is unsafe too.
+    Call this if another thread was using the connections during the fork. Closing them would harm the parent,
+    and SQLite's file locking is unreliable in the child while they stay open.
     """
     keep_alive(*connections)
     if (file := identity(path)) is not None:

@@ -1,9 +1,9 @@
 """Hints that tell the PostgreSQL and D1 engines what to lock and prefetch.
 
-On PostgreSQL and D1 every read costs a round trip, so the engine locks and reads as much as it can before an
-operation runs. The engine does not know which rows a request refers to, but the package that implements the
-operation does. Each such package (a *feature*) therefore defines a `Hints` constant named `POSTGRES` or `D1`,
-in a `locking.py` or `prefetch.py` next to its `statements.sql`. The SQLite engine never loads these modules.
+On these databases every query costs a round trip, so the engine locks and reads as much as it can before an
+operation runs. Only the package that implements an operation knows which rows it needs. That package declares
+them in a `Hints` constant named `POSTGRES` or `D1`, in its `locking.py` or `prefetch.py`. The SQLite engine
+uses no hints.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ class Read(NamedTuple):
 
 
 class ColumnOf(NamedTuple):
-    """A placeholder for a parameter whose value comes from another read (D1 only).
+    """A query parameter whose value comes from the result of an earlier query (D1 only).
 
-    The value is `column` in the first row that `read` returns. Both reads run in the same round trip.
+    The value is `column` in the first row of the query `read`. This lets both queries share one round trip.
     """
 
     read: Read
@@ -41,7 +41,10 @@ class ColumnOf(NamedTuple):
 
 
 class Planner(Protocol):
-    """The engine's helpers for code that predicts an operation's queries. They never contact the database."""
+    """Helpers for listing the queries to prefetch before an operation runs.
+
+    They never contact the database.
+    """
 
     def read(self, name: str, /, **params: object) -> Read:
         """Describe the query `name` with these `params` as a `Read`, without running it."""
@@ -109,14 +112,17 @@ class Hints(Struct, frozen=True):
                 yield from predict(planner, name_of(operation), calls)
 
     def reads_of_jobs(self, planner: Planner, jobs: list[Job]) -> Iterator[Read]:
-        """Yield the queries that the operations in `jobs` are likely to make, so they can be prefetched."""
+        """Yield the queries that the queued operations in `jobs` are likely to make, for prefetching."""
         for _, group in grouped(jobs):
             yield from self.reads_of(planner, group[0].verb, (job.args for job in group))
 
 
 @cache
 def load(engine: str) -> Hints:
-    """Collect every package's locking and prefetch hints for `engine`, "POSTGRES" or "D1"."""
+    """Return the rules for which rows to lock and prefetch, merged from all of Tessera's subpackages.
+
+    `engine` is "POSTGRES" or "D1".
+    """
     merged = astuple(Hints())
     for feature in FEATURES:
         for module in ("locking", "prefetch"):

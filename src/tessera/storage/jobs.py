@@ -1,4 +1,4 @@
-"""Jobs: queued operations and their outcomes, shared by all engines."""
+"""Jobs: operations that are waiting for their turn on the database. All storage engines use them."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ AGAIN = object()  # an outcome: commit the processed overdue work, then retry in
 
 
 class Backlog:
-    """The remaining work, such as expiring leases, that must be done before an operation can run.
+    """The maintenance that must finish before an operation can run, such as ending expired leases.
 
-    The work can take several transactions, so it is kept on the operation's `Job` until it is finished.
+    It can take several transactions, so the remaining steps are kept on the operation's `Job`.
     """
 
     __slots__ = ("passed_over", "steps")

@@ -63,10 +63,10 @@ def run_steps(
     take: Callable[[], Any] = bytes,
     rest: Callable[[float], None] | None = None,
 ) -> Answer:
-    """Run a multi-step operation in this thread and return its result.
+    """Run a multi-transaction operation, written as a generator, in this thread. Return its result.
 
-    `take()` must return the next chunk of the request body. `rest(seconds)` must sleep, and is needed only if
-    the operation yields a `PauseStep`.
+    For an upload, `take()` must return the next chunk of the content. `rest(seconds)` must sleep, and is
+    needed only if the operation yields a `PauseStep`.
     """
 
     def outcome(step: Step) -> Any:

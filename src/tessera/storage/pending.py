@@ -31,14 +31,14 @@ class Pending:
         self._due: list[Callable[[], None]] = []  # callbacks of transactions that have committed
 
     def clear(self) -> None:
-        """Discard the buffers of the current transaction."""
+        """Discard the current transaction's unwritten events, task count changes and callbacks."""
         self.counts.clear()
         self.events.clear()
         self.ready.clear()
         self.after.clear()
 
     def committed(self) -> None:
-        """Clear the buffers after a commit, keeping the after-commit callbacks until they can be run."""
+        """Reset for the next transaction after a commit, saving the callbacks for `take_callbacks`."""
         self._due += self.after
         self.clear()
 
@@ -79,7 +79,7 @@ class PendingTransaction(ABC):
     @property
     @abstractmethod
     def now(self) -> int:
-        """The operation's timestamp in microseconds."""
+        """The time that this transaction treats as now, in microseconds since the Unix epoch."""
 
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         counts = self._counts[queue]
@@ -115,18 +115,21 @@ class PendingTransaction(ABC):
 
 
 class RemoteTransaction(PendingTransaction):
-    """The base class for transactions on PostgreSQL and D1.
+    """The base class for transactions on a remote database (PostgreSQL or Cloudflare D1).
 
-    It does not cache deadlines such as lease expiries, because other nodes may change them.
+    Unlike on SQLite, each queue's next lease expiry is not cached, because other machines may change it.
     """
 
     __slots__ = ()
 
     def alarm(self, queue: int, at: int) -> None:
-        """Do nothing. Only the SQLite engine keeps track of each queue's next deadline in memory."""
+        """Ignore the notice that `queue` has a deadline, such as a lease expiry, at time `at`.
+
+        Only the SQLite engine caches deadlines. Remote engines query the database for them.
+        """
 
     nothing_due_before = alarm
 
     def quiet(self, queue: int) -> bool:
-        """Return True if this operation has chosen to skip `queue`'s expired leases and due retries."""
+        """Return True if this operation has opted out of checking `queue` for expired leases and retries."""
         return queue in self.passed_over

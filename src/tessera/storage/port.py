@@ -45,8 +45,8 @@ class Transaction(Protocol):
     def write(self, name: str, /, **params: object) -> None:
         """Run the write statement named `name`, which must change at least one row.
 
-        If it changes none, another transaction must have modified the row since it was read. The engine then
-        rolls back and retries the operation.
+        Changing zero rows is treated as a conflict with another transaction: the engine rolls back and
+        retries the operation.
         """
 
     def save(self, name: str, row: Any) -> None:
@@ -60,7 +60,7 @@ class Transaction(Protocol):
         """
 
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
-        """Run a write statement once for each of `rows`. Unlike in `save_all`, changing no row is allowed."""
+        """Run a write statement once for each of `rows`. An execution may affect zero database rows."""
 
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         """Update the queue's task counts after tasks have moved from `old_state` to `new_state`.
@@ -87,13 +87,14 @@ class Transaction(Protocol):
     def quiet(self, queue: int) -> bool:
         """Return True if the caller can skip checking `queue` for expired leases and due retries.
 
-        That is so if the engine knows that nothing is due yet, or if `skip_overdue(queue)` was called.
+        The check is unnecessary if the engine knows that nothing is due yet, or if this operation has opted
+        out with `skip_overdue`.
         """
 
     def skip_overdue(self, queue: int) -> None:
-        """Let this operation proceed without processing the queue's overdue work, such as expired leases.
+        """Let this operation proceed without first handling the queue's expired leases and due retries.
 
-        Use this if another transaction is about to process that work, or if the rows involved are damaged.
+        Use this if another transaction is about to handle them, or if their rows are corrupt.
         """
 
     def nothing_due_before(self, queue: int, at: int) -> None:
@@ -115,7 +116,8 @@ class Transaction(Protocol):
 
         Args:
             step: Sees the current operation's writes. It must read before it writes, and must not raise.
-            exclusive: Run `step` only on SQLite. Set this if it could deadlock with concurrent writers.
+            exclusive: Set this if `step` could deadlock with concurrent writers. It then runs only on SQLite,
+                which has one writer at a time.
         """
 
     def after_commit(self, callback: Callable[[], None]) -> None:
@@ -140,13 +142,13 @@ class Engine(Protocol):
     """Runs operations on a store. A result is returned only once it would survive a power cut."""
 
     def submit(self, verb: Verb, *args: Any) -> Answer:
-        """Run `verb(tx, runtime, *args)` in a transaction and return a future for its result.
+        """Run the function `verb(tx, runtime, *args)` in a transaction. Return a future for its result.
 
-        Optional attributes of `verb` affect scheduling:
+        Optional boolean attributes on the function affect scheduling:
 
-        - `provisional`: the result may be returned before it is on disk. A later operation syncs it.
-        - `low_priority`: the operation runs after other queued operations.
-        - `urgent`: the operation may run ahead of other queued operations.
+        - `provisional`: return the result without waiting for the writes to reach the disk.
+        - `low_priority`: run after the other queued operations.
+        - `urgent`: allow running ahead of the other queued operations.
         """
 
     def read(self, query: Verb, *args: Any) -> Any:
@@ -169,15 +171,15 @@ class LoopWrites(Protocol):
     def forget_changes(self) -> None:
         """Discard pending commit notifications, so that `changed()` waits for a new commit.
 
-        Call this just before trying to claim a task. If no task is found, only a later commit can change
-        that.
+        Call this just before trying to claim a task, so that commits from before the claim do not cause a
+        needless wake-up.
         """
 
     async def changed(self, queues: Collection[str]) -> None:
         """Wait until a commit by any process may have made a task ready in one of the queues.
 
-        This is only a hint. It can return although no task is ready, and it does not return when a delayed
-        task becomes due.
+        Spurious wake-ups are possible. Use a timeout too, because a delayed task becomes due without any
+        commit.
         """
 
     def close(self) -> None:
@@ -204,12 +206,12 @@ class CommitSummary(Struct, frozen=True):
 
     @property
     def may_revoke_keys(self) -> bool:
-        """True if an API key may have been revoked."""
+        """True if this commit revoked an API key, or if another process wrote and so might have."""
         return self.foreign or "key_revoked" in dict(self.events)
 
 
 class AsyncEngine(Protocol):
-    """An engine for callers on one event loop, with awaitable results and commit notifications."""
+    """The asyncio interface for running operations on a store and being notified of commits."""
 
     meter: EngineMetrics
 
@@ -220,7 +222,7 @@ class AsyncEngine(Protocol):
         """Run an operation and call `then` on the loop with its result or error.
 
         This is cheaper than `submit`, because it needs no future. If the store is closed, `then` is called
-        immediately. `then` must not raise.
+        immediately with an error. `then` must not raise.
         """
 
     def read(self, query: Verb, *args: Any) -> Awaitable[Any]:
@@ -233,9 +235,9 @@ class AsyncEngine(Protocol):
         """Register a callback to run on the loop after each commit that changed something."""
 
     def commit_mark(self) -> object:
-        """Return a cheap marker for detecting commits by other processes without a query.
+        """Return a value that changes when a commit may have happened without a `watch` notification.
 
-        If the marker has not changed, there is no commit that the caller has not been notified of. None means
+        Comparing two values is cheaper than querying the store for changes by other processes. None means
         that the engine cannot tell, so the caller must query the store.
         """
 
@@ -244,13 +246,13 @@ class AsyncEngine(Protocol):
 
 
 class Overdue(Exception):
-    """Tells the engine to apply timed changes that are due, and then retry the current operation.
+    """Raised by an operation to have expired leases and due retries processed first.
 
-    For example, a claim raises this to expire old leases before it picks a task. The changes are kept even if
-    the claim is then rejected. An operation may raise this only before its first write.
+    The engine processes them and then reruns the operation. Those changes are kept even if the operation then
+    fails. An operation may raise this only before its first write.
 
-    Each argument is a function that applies some of the changes. The engine calls them in order, but may skip
-    the remaining ones after a rollback. Each function must cope with having nothing left to do.
+    Each argument is a function that does part of the processing. The engine calls them in order, but may skip
+    the rest if a transaction is rolled back. Each function must cope with having nothing left to do.
     """
 
     def __init__(self, settle: OverdueStep, *more: OverdueStep) -> None:

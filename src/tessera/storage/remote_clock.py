@@ -40,7 +40,4 @@ class Clock:
 
 
 def _never() -> None:
-    """Return None, meaning that no simulated time overrides the database's clock.
-
-    This is the production default for `Clock.scripted`. Tests use a fake clock instead.
-    """
+    """Return None, meaning that the database's real clock is used instead of a simulated test time."""

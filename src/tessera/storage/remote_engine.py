@@ -24,7 +24,7 @@ class Backend(Protocol):
     """The threads and connections that run operations on one remote database."""
 
     def add(self, job: Job) -> None:
-        """Queue a job. The job's outcome is delivered to its caller once the outcome is durable."""
+        """Queue a write operation. Its result or error is delivered to the caller once it is durable."""
 
     def reader(self, query: Verb, *args: Any) -> Callable[[], Any]:
         """Return a function that runs a read-only operation.
@@ -92,7 +92,7 @@ class RemoteEngine(_BaseEngine):
         return future
 
     def add(self, job: Job) -> None:
-        """Queue a job. Its outcome is delivered in one of the engine's threads."""
+        """Queue a write operation. Its result or error is delivered in one of the engine's threads."""
         self._check_open()
         self._backend.add(job)
 
@@ -154,7 +154,7 @@ class RemoteLoopWrites:
         self._changed.clear()
 
     async def changed(self, queues: Collection[str]) -> None:
-        """Wait for a notification that a task may have become ready in one of the queues."""
+        """Wait until a commit may have made a task ready in one of `queues`. May return early."""
         if queues != self._wanted:  # earlier notifications for these queues were missed
             self._wanted = queues
             self._engine.watch(self._on_commit)

@@ -106,7 +106,10 @@ class BaseEndpoint(ABC):
         return self._scalar(f"select count(*) as rows from {table.name}")
 
     def kept(self, table: Table, row: Row) -> Row:
-        """Return `row` unchanged. Override this if the database alters values, as by removing NUL."""
+        """Return `row` as this database would store it, which by default is unchanged.
+
+        PostgreSQL overrides this, because it cannot store NUL characters in text.
+        """
         return row
 
     @abstractmethod
@@ -141,7 +144,7 @@ class _Store(Protocol):
         """Yield a table's rows after key `start`, in key order."""
 
     def close(self) -> None:
-        """Close the database. Rows already copied into it are kept, so an interrupted move can resume."""
+        """Close the database. Copied rows are kept, so that `tessera migrate-store` can resume later."""
 
 
 class Source(_Store, Protocol):
@@ -173,7 +176,7 @@ class Target(_Store, Protocol):
         """Insert rows atomically."""
 
     def kept(self, table: Table, row: Row) -> Row:
-        """Return a row as this database would store it. Some databases cannot store all text unchanged."""
+        """Return `row` as this database would store it. For example, PostgreSQL drops NUL characters."""
 
     def write(self, statement: str, param_sets: Iterable[dict[str, object]]) -> None:
         """Run the SQL statement named `statement` once per parameter set, atomically."""

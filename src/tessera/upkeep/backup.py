@@ -49,19 +49,19 @@ class BaseKeeper:
         return self._engine.submit(store_restored, 0, "[]").result()
 
     def make_topic(self) -> MadeTopic:
-        """Create a topic (a public, ordered message log), for example on the Hedera network.
+        """Create a topic: an ordered message log that workers can post claims to.
 
-        Workers can claim a task by posting to a topic. The order of their messages decides who gets it.
+        The order of the messages decides who gets a task, so third parties can verify the decision.
         """
         return MadeTopic(run_steps(self._log.make_topic(), self._engine, OWNER))
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> TopicsVerified:
-        """Check that tasks claimed through a public message log (a topic) went to the right workers.
+        """Replay an ordered log of claims (a topic), and check that the store chose the same winners.
 
-        Checks the topic `topic_id`, or all topics if it is None. If `mirror` is given, messages are read from
-        that Hedera mirror node (read API).
+        Checks the topic `topic_id`, or all topics if it is None. `mirror` is an optional read API of the
+        Hedera public ledger to fetch the messages from.
         """
         if mirror is None:
             return run_steps(verify_topics(topic_id, self._log, on_progress), self._engine, OWNER)
@@ -80,7 +80,10 @@ class Keeper(BaseKeeper):
         self._runtime = runtime
 
     def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> BackedUp:
-        """Write a verified copy of the store to `file`."""
+        """Write a verified copy of the store to `file`.
+
+        `force` overwrites an existing file, and `unsound` keeps the copy even if it fails verification.
+        """
         return backup(self._path, file, self._runtime, force=force, unsound=unsound, on_progress=on_progress)
 
 
@@ -167,7 +170,10 @@ def _begin_epoch(
     unsound: bool,
     on_progress: ProgressCallback,
 ) -> Epoch:
-    """Verify the temporary copy of a backup, then invalidate its leases and fencing tokens."""
+    """Verify the restored store in the file `temporary`, then invalidate all earlier leases in it.
+
+    New fencing tokens start above all earlier ones. Such a fresh range of numbers is called an epoch.
+    """
 
     def now_us() -> int:
         return max(runtime.now_us(), previous.last_instant)

@@ -53,7 +53,8 @@ class D1Keeper(BaseKeeper):
     def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> BackedUp:
         """Write a verified SQLite copy of the store to `file`. A failure leaves `file` unchanged.
 
-        The copy shows the store as it was when the copying ended.
+        The copy shows the store as it was when the copying ended. `force` overwrites an existing file, and
+        `unsound` keeps the copy even if it fails verification.
         """
         if not store_files.directory_of(file).is_dir():
             raise InvalidRequest(f"directory {store_files.directory_of(file)} does not exist")

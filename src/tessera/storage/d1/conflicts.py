@@ -1,4 +1,4 @@
-"""Decides whether a D1 write keeps failing because of concurrent writes or for another reason."""
+"""Tracks the failed attempts of a D1 write, to tell ordinary write conflicts from lasting errors."""
 
 from __future__ import annotations
 

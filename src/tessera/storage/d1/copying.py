@@ -1,10 +1,10 @@
 """Copies a D1 store to a SQLite file while other processes keep writing.
 
-Triggers record the key of each row that changes during the copy, and those rows are copied again. Writes are
-blocked while the last few changed rows are copied, so the file is a snapshot of the store at that moment.
+D1 cannot hold a snapshot across requests, so triggers record which rows change during the copy, and those
+rows are copied again. Writes are blocked while the last few are copied. The file is thus a snapshot of the
+store at that moment.
 
-D1 itself has no snapshot that outlives a batch. If the copying process crashes, its triggers become inactive
-after a minute, and the next copy removes them.
+If the copying process crashes, its triggers stop firing after a minute, and the next copy removes them.
 """
 
 from __future__ import annotations
@@ -90,9 +90,9 @@ def _put(target: SqliteTarget, table: Table, page: list[Row]) -> None:
 
 
 def _create_triggers() -> Iterator[BoundStatement]:
-    """Yield `create trigger` statements. The triggers record which rows change.
+    """Yield SQL that creates triggers to record which rows change while the store is being copied.
 
-    They fire only while the store's `COPYING` lock is held and has not expired.
+    The triggers stop firing if the copying process crashes and its lock expires.
     """
     for table in tables():
         into = f"insert into changes (name, {', '.join(_KEY[: len(table.key)])})"

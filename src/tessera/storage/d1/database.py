@@ -92,7 +92,7 @@ class Database:
         return answer
 
     def remember(self, statement: Prepared, values: tuple[object, ...], rows: list[Any]) -> None:
-        """Update the cache from a query's result. Only queue names and rows that rarely change are kept."""
+        """Cache a query's result if it rarely changes, and cache any queue names that it contains."""
         if statement.row is self.prepared["queue_numbered"].row:
             self._names |= {row.queue: row.name for row in rows}
         if statement.is_cacheable and rows:

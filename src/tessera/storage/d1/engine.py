@@ -128,11 +128,7 @@ class D1LoopEngine(RemoteLoopEngine):
         super().__init__(partial(_Backend, self._database), self._database.meter, loop)
 
     def commit_mark(self) -> object:
-        """Return 0, because this engine does not need to be polled for changes.
-
-        Callers compare commit marks to detect commits that they were not notified of. This engine reports
-        every commit through `watch`, so its mark never changes.
-        """
+        """Always return 0: this engine reports commits through `watch`, so callers need not poll."""
         return 0
 
 

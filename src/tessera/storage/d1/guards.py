@@ -91,9 +91,10 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Return True if one SQL condition can recheck this query's results for many sets of parameters.
+    """Return True if many runs of this query can be checked for changed rows in one SQL condition.
 
-    That is not possible if the query's `limit` or `offset` is a parameter.
+    The check detects concurrent writes at commit time. Runs cannot be combined if the query's `limit` or
+    `offset` is a parameter.
     """
     return _PAGING_PARAMETER.search(statement.text) is None
 

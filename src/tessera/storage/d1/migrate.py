@@ -48,7 +48,8 @@ class SchemaState(NamedTuple):
 def migrate(database: Database, *, whole: bool = True) -> None:
     """Create or upgrade the schema, or raise `Unavailable` if the database is not a compatible store.
 
-    If `whole` is True, also reject an incomplete copy left by an unfinished `tessera migrate-store`.
+    If `whole` is True, also raise if `tessera migrate-store` has not finished moving a store into this
+    database.
     """
     known, backoff = migrations(), database.backoff()
     found = read_schema_state(database)

@@ -1,9 +1,9 @@
-"""Predicts the reads that an operation makes in a loop.
+"""Predicts the queries that an operation will make in a loop, so that they can be prefetched.
 
-An operation that runs one statement per list item would need one round trip per item on D1. Such a list comes
-from the operation's request or from rows that it read earlier. This module searches those lists for the
-parameter values of the current read. If a list item matches, the same statement is prefetched for the items
-that follow. A wrong prediction wastes reads but never changes a result.
+On D1, a loop that runs one query per item would cost one round trip per item. Suppose that a request lists
+tasks 7, 8 and 9, and the operation reads task 7. This module finds 7 in that list and predicts reads of 8 and
+9. Rows from earlier queries are searched in the same way. A wrong prediction wastes reads but never changes a
+result.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ _ONE_NUMBER: Final = re.compile(r"\[(\d+)\]")
 
 
 class ReadAhead:
-    """Predicts an operation's next reads from the lists in its request and from the rows read so far."""
+    """Predicts an operation's next queries, so that they can be fetched in one round trip to D1.
+
+    For example, if a request lists tasks 7, 8 and 9, a query for task 7 predicts queries for 8 and 9.
+    """
 
     def __init__(self, requests: Sequence[object]) -> None:
         self._requests = requests  # indexed on first use
@@ -41,7 +44,10 @@ class ReadAhead:
         self._lists[name] += rows
 
     def note_read(self, read: Read) -> None:
-        """Remember `read`, so that its statement's next use reveals which parameters vary in a loop."""
+        """Remember `read` as the latest run of its SQL statement.
+
+        Comparing it with the next run shows which parameters change, which helps to predict further runs.
+        """
         self._previous[read.name] = read
 
     def likely_after(self, read: Read, params: Sequence[str], known: Container[Read]) -> list[Read]:
@@ -66,10 +72,10 @@ class ReadAhead:
         self._window[name] //= 2
 
     def _loops(self, read: Read, params: Sequence[str]) -> Iterator[Iterator[Read]]:
-        """Yield alternative predictions of the queries that will follow `read`.
+        """Guess which list the operation is looping over, and yield the predicted queries for each guess.
 
-        Each prediction assumes that the caller is looping over one known list, such as the task ids in its
-        request or the rows of an earlier result.
+        A list is a candidate if it contains the parameter values of `read`. Examples are the task ids in the
+        request and the rows of an earlier result.
         """
         self._note_requests()
         self._requests = ()
@@ -96,10 +102,9 @@ class ReadAhead:
                     yield _reads_after(read, varying, list(zip(*chosen, strict=True)))
 
     def _note_requests(self) -> None:
-        """Record the lists in the requests, such as `task_ids`, that an operation might loop over.
+        """Collect the lists in the operation's arguments, such as `task_ids`, for predicting queries.
 
-        All structs of one type also count as a list. The traversal is iterative and visits each struct once,
-        because requests can be deeply nested or cyclic.
+        Structs of the same type are gathered into a list too, because the operation may loop over them.
         """
         pending: list[tuple[str, object]] = [("", self._requests)]
         seen: set[int] = set()
@@ -116,9 +121,9 @@ class ReadAhead:
 
 
 class _Items:
-    """A list whose values can be looked up by column.
+    """A list viewed as a table, for finding out which field a query's parameter came from.
 
-    A list of structs has one column per struct field. A list of plain values is a single column.
+    Each struct is a row, and each field is a column. A list of plain values is a single column.
     """
 
     def __init__(self, items: list[Any]) -> None:
@@ -129,9 +134,10 @@ class _Items:
             )
 
     def columns_with(self, values: Sequence[object], name: str | None) -> list[Sequence[object]]:
-        """Return this list's columns (one per struct field) in which all of `values` occur.
+        """Find the fields that contain all of `values`, and return each field's values across the items.
 
-        If `name` is given, only that field is considered.
+        For example, if the items are tasks with ids 7, 8 and 9, searching for `[7, 8]` returns `[(7, 8, 9)]`.
+        If `name` is given, only that field is searched.
         """
         return [
             column
@@ -147,10 +153,11 @@ def _item(value: object) -> object:
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
-    """Yield one copy of the query `read` per item, with the item's values as parameters.
+    """Yield the queries that a loop over `items` would make, assuming that it has reached `read`.
 
-    `varying` holds the positions of the parameters to replace. For example, if `read` fetches task 8 and the
-    items are 7, 8 and 9, the copies fetch tasks 8, 9 and 7. Yields nothing if `read` matches no item.
+    Each query is `read` with an item's values at the parameter positions in `varying`. Iteration starts at
+    the item that `read` uses, and wraps around to the earlier items. Yields nothing if `read` matches no
+    item.
     """
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:

@@ -1,4 +1,4 @@
-"""Runs read-only operations on D1."""
+"""Runs read-only operations on Cloudflare's D1 database."""
 
 from __future__ import annotations
 

@@ -35,7 +35,10 @@ class Reads:
     """
 
     def __init__(self, database: Database, requests: Sequence[object] = (), *, keep: bool = True) -> None:
-        """Create the cache. `requests` are used to predict reads, and `keep=False` disables caching."""
+        """Create an empty cache of query results. If `keep` is False, results are not retained.
+
+        `requests` holds the operation's arguments. The ids listed in them show which rows to prefetch.
+        """
         self._database = database
         self._keeps = keep
         self._opening = database.prepared["opening"]
@@ -53,7 +56,8 @@ class Reads:
     def now(self) -> int:
         """The time that the current operation treats as now, in microseconds.
 
-        It is fixed by the operation's first request to D1. Sends a request if there has been none yet.
+        The time comes from the operation's first request to D1 and never changes. A request is sent if there
+        has been none yet.
         """
         if not self._now:
             self._request([])
@@ -66,7 +70,7 @@ class Reads:
 
     @property
     def used_reads(self) -> list[Read]:
-        """The reads that the operation has used so far. A retry prefetches them."""
+        """The queries whose results the operation has used so far. A retry prefetches them."""
         return [read for read in self.used if read.name not in _IMMUTABLE]
 
     def read(self, name: str, params: dict[str, object]) -> Read:
@@ -78,7 +82,7 @@ class Reads:
         return self._database.prepared[name].params
 
     def rows(self, read: Read) -> list[Any]:
-        """Return the rows of a read, fetching them if they are not cached."""
+        """Return the result of the query `read`, fetching it from D1 if it is not cached."""
         if self._database.prepared[read.name].text == _CONSTANT_ZERO:
             return [Scalar(0)]
         if read not in self._results:
@@ -92,25 +96,29 @@ class Reads:
         return list(rows)  # the caller may change its list
 
     def prefetch(self, reads: Iterable[Read]) -> None:
-        """Fetch likely reads in one round trip.
+        """Run the queries in `reads` in one round trip, and cache their results for later use.
 
-        If the combined result is too large, nothing is prefetched and each read is fetched when it is needed.
+        If the combined result is too large, nothing is cached, and each query runs when it is needed.
         """
         if wanted := list(islice(dict.fromkeys(reads), _PREFETCHED_READS_MAX)):
             with suppress(TooLarge):
                 self._request(wanted)
 
     def repeat(self, earlier: Reads, guessed: Iterable[Read]) -> None:
-        """Prepare a retry by prefetching `guessed` and every query that the `earlier` attempt made.
+        """Prefetch the rows for a retry in one round trip, so that they form a consistent snapshot.
 
-        Fetching them in one round trip gives the retry a consistent snapshot. Queries that take the current
-        time keep the earlier attempt's time, so that they can use the prefetched rows.
+        Args:
+            earlier: The cache of the failed attempt. Its queries are run again with the same parameters.
+            guessed: Other queries that the operation is expected to make.
         """
         self._earlier = earlier
         self.prefetch([*guessed, *earlier.used_reads])
 
     def are_current(self, reads: Iterable[Read]) -> bool:
-        """Return True if the reads form a consistent snapshot, checking with the database if necessary."""
+        """Return True if the cached results of the queries in `reads` all reflect one database state.
+
+        If another write committed between fetches, this asks D1 whether any of the results have changed.
+        """
         if self.is_consistent:
             return True
         try:
@@ -122,7 +130,7 @@ class Reads:
         return True
 
     def comparisons(self, reads: Iterable[Read]) -> Iterable[BoundStatement]:
-        """Return statements that abort a batch if any of these reads would now return different rows."""
+        """Return SQL checks that abort a transaction if the cached results of `reads` are out of date."""
         return guards.unchanged({read: self.used[read] for read in reads if read in self.used})
 
     def raise_failure(self) -> None:
@@ -131,10 +139,10 @@ class Reads:
             raise self._failure
 
     def _earlier_equivalent(self, read: Read) -> Read:
-        """During a retry, return the previous attempt's version of the query `read`.
+        """On a retry, return the query from the failed transaction that corresponds to `read`.
 
-        Two queries match even if a time parameter has advanced with the clock. Returns `read` itself if there
-        is no match.
+        That query's rows were prefetched, so using it saves a round trip. The two queries may differ only in
+        timestamps that have advanced with the clock. Returns `read` itself if there is no match.
         """
         if self._earlier is None or not self._now:
             return read
@@ -165,7 +173,7 @@ class Reads:
             self._fetch_pages(statement, read)
 
     def _request(self, reads: Sequence[Read]) -> None:
-        """Fetch reads in one round trip. Raises `TooLarge` if their rows do not fit in one result."""
+        """Run the queries in `reads` in one round trip. Raises `TooLarge` if the results do not fit."""
         wanted = [read for read in reads if read not in self._results]
         prepared = self._database.prepared
         checked = [read for read in wanted if prepared[read.name].may_be_large]

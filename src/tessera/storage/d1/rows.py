@@ -8,7 +8,7 @@ __all__ = ["Opening", "OptionalText", "Scalar"]
 
 
 class Opening(Row, frozen=True):
-    """The clock and commit counter, read at the start of each round trip."""
+    """The database's current time and commit count, which are read at the start of each round trip."""
 
     now: int  # the database's clock
     last: int  # the latest stored timestamp

@@ -59,7 +59,7 @@ class BoundStatement(NamedTuple):
 
     @property
     def always_changes(self) -> bool:
-        """True if the statement always changes a row when it succeeds."""
+        """True for a plain `insert ... values`, which cannot succeed without adding a row."""
         return bool(_SURE.match(self.text)) and " on conflict " not in self.text
 
     def moved(self, by: int) -> str:
@@ -122,9 +122,10 @@ def decode_row(columns: Sequence[str], row: Sequence[Any]) -> tuple[Any, ...]:
 
 
 class Prepared:
-    """A named SQL statement, adapted for D1.
+    """A named SQL statement, adapted for Cloudflare's D1 database.
 
-    It decodes result rows, and builds the SQL that checks at commit time whether a query's rows have changed.
+    Besides decoding result rows, it builds SQL that detects whether another writer has changed those rows
+    before the transaction commits.
     """
 
     __slots__ = (
@@ -208,11 +209,10 @@ class Prepared:
         return f"(select total({self.row_size}) from ({self.text}))"
 
     def is_now(self, limit: int = -1, offset: int = 0) -> str:
-        """Return an SQL expression that summarises this query's current result as one string.
+        """Return an SQL expression that computes a fingerprint of this query's current result.
 
-        Comparing the string with an earlier one shows whether the rows have changed. It contains each row's
-        `compared_columns`, sorted, and is null if there are no rows. `limit` and `offset` select some of the
-        rows.
+        Comparing the fingerprint with an earlier one shows whether the rows have changed. It is null if there
+        are no rows. `limit` and `offset` restrict it to some of the rows.
         """
         fingerprint = " || ',' || ".join(
             _FINGERPRINT[self._compared_as[field]].format(field) for field in self.compared_columns
@@ -223,10 +223,10 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return an SQL condition that is true if several earlier results of this query are unchanged.
+        """Return an SQL condition that reruns this query several times and checks for changed results.
 
-        The condition takes one parameter: a JSON array with one entry per earlier execution. Each entry is
-        `[param1, param2, ..., expected]`, where `expected` is a string that summarises the earlier result.
+        The condition is true if every result is the same as before. Its one parameter is a JSON array with an
+        entry `[param1, param2, ..., expected]` per run, where `expected` is the earlier result's fingerprint.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
@@ -237,7 +237,8 @@ class Prepared:
     def fingerprints(self, rows_read: Sequence[Any]) -> list[str]:
         """Return a sorted list with one fingerprint per row: a string for detecting changes to the row.
 
-        At commit time, the database computes the same strings from its current rows and compares them.
+        At commit time, the database recomputes the fingerprints. A difference means that another writer
+        changed the rows, and aborts the commit.
         """
         fields = [(field, self._compared_as[field]) for field in self.compared_columns]
         return sorted(
@@ -310,7 +311,9 @@ def _integer(value: int | float | str) -> int:
     """Decode an integer. Raises `ValueError` if it may have lost precision as a double."""
     number = int(value)
     if abs(number) > SAFE_INTEGER_MAX and not isinstance(value, str):
-        raise ValueError("a number from D1 is too large to be exact: Tessera's query must cast it to text")
+        raise ValueError(
+            "a number from D1 is too large to be exact: this is a bug in Tessera, please report it"
+        )
     return number
 
 
@@ -388,10 +391,7 @@ def bind_named(name: str, /, **params: object) -> BoundStatement:
 
 @cache
 def _for_one_row() -> Mapping[str, Prepared]:
-    """Return single-row versions of D1's multi-row write statements, keyed by name.
-
-    They are the statements that the SQLite engine uses.
-    """
+    """Return the single-row (SQLite) version of each multi-row write statement, keyed by name."""
     return {name: Prepared(catalogue.stores()[name]) for name, entry in prepared().items() if entry.as_rows}
 
 

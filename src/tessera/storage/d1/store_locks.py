@@ -17,7 +17,7 @@ _RENEW_SECONDS: Final = 15
 
 
 class Hold(IntEnum):
-    """The purpose of a lock on the whole store: blocking other writers, or making a live copy."""
+    """The kind of lock on a whole store. `WRITING` blocks other writers, and `COPYING` does not."""
 
     WRITING = 1  # blocks other processes' writes
     COPYING = 2  # other processes may write, and triggers record their changes

@@ -28,9 +28,9 @@ class Write(NamedTuple):
 
     @property
     def changes_all(self) -> bool:
-        """True if the statement must take effect for every set of parameters in `rows`.
+        """True if the commit should check that every entry in `rows` changed a database row.
 
-        If the database reports fewer changes, the batch is aborted as a conflict and retried.
+        A failed check is treated as a write conflict, and the transaction is retried.
         """
         return self.name not in _DEPENDENCIES and not self.may_be_noop
 
@@ -62,7 +62,7 @@ class OperationLog:
             self._merging[name] = self.writes[-1]
 
     def write_any(self, name: str, rows: list[tuple[object, ...]]) -> None:
-        """Buffer a write for which changing no rows is not an error."""
+        """Buffer a write that is allowed to affect zero rows."""
         self._merging, self._saved = {}, set()
         self.writes.append(Write(name, rows, may_be_noop=True))
 
@@ -84,7 +84,7 @@ class D1Transaction(RemoteTransaction):
 
     @property
     def now(self) -> int:
-        """The operation's timestamp in microseconds."""
+        """The time that this transaction treats as now, in microseconds since the Unix epoch."""
         return self._reads.now
 
     def one(self, name: str, /, **params: object) -> Any:
@@ -118,9 +118,10 @@ class D1Transaction(RemoteTransaction):
         self.decided.write_any(name, [values(row) for row in rows])
 
     def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> None:
-        """Skip `step`, optional extra work after the operation's writes, and return None.
+        """Return None without calling `step`, because D1 does not support follow-up operations.
 
-        The step would need to read those writes, but on D1 they are not sent until the commit.
+        `step` would need to read this transaction's writes, which are not sent to D1 until the commit. None
+        tells the caller that `step` did not run.
         """
 
 
@@ -134,7 +135,7 @@ class D1Snapshot(ReadOnly):
 
     @property
     def now(self) -> int:
-        """The operation's timestamp in microseconds."""
+        """The time that this snapshot treats as now, in microseconds since the Unix epoch."""
         return self._reads.now
 
     def one(self, name: str, /, **params: object) -> Any:

@@ -71,7 +71,10 @@ def pages(
 
 
 class _Endpoint(BaseEndpoint):
-    """The base class for a D1 database that a store is moved from or to. It blocks other writers."""
+    """The base class for a D1 source or target of `tessera migrate-store`.
+
+    Other processes cannot write to the database until this object is closed.
+    """
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._open = ExitStack()

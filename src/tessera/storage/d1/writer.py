@@ -104,10 +104,10 @@ class Writer:
             self._overdue_max = None
 
     def _commit_next(self, job: Job) -> None:
-        """Run a job for one transaction and commit it, retrying after conflicts and outages.
+        """Run and commit the next transaction of a queued operation, retrying after conflicts and outages.
 
-        A job can need several transactions, for example to expire old leases before its own writes. Its
-        outcome is `AGAIN` until the last one.
+        An operation can need several transactions, for example to expire old leases before its own writes.
+        `job.outcome` is `AGAIN` until the last one.
         """
         backoff, conflicts, again = self._database.backoff(), Conflicts(), list[Read]()
         while True:
@@ -145,7 +145,7 @@ class Writer:
     def _attempt(self, jobs: list[Job], again: Sequence[Read]) -> None:
         """Run `jobs` once and commit their writes.
 
-        On a retry, `again` holds the queries that the previous attempt made, so that they can be prefetched.
+        On a retry, pass the previous attempt's queries as `again`, so that they are prefetched.
         """
         self._decided, self._settled = [], False
         self._pending.clear()
@@ -241,8 +241,8 @@ class Writer:
     def _store(self) -> None:
         """Send the buffered writes as one batch, and return once the batch is committed.
 
-        If D1's response is lost, this checks whether the batch committed, and cancels the batch if not. It is
-        therefore safe to retry after `NoResponse`.
+        If D1's response is lost, this checks whether the batch committed. If not, it marks the batch as
+        abandoned, so that D1 rejects a late arrival, and raises `NoResponse`. Retrying is then safe.
         """
         self._number += 1
         batch = list(self._batch())
@@ -258,10 +258,11 @@ class Writer:
                 raise
 
     def _batch(self) -> Iterator[BoundStatement]:
-        """Yield the statements of the batch to commit.
+        """Yield the SQL statements of the transaction to commit, in this order:
 
-        The first writes the batch's number, as proof of the commit. Each operation's conflict checks and
-        writes follow. Last come the updates to the per-queue counters and the event log.
+        1. A marker row, which proves that the commit happened if the response is lost.
+        2. Each operation's conflict checks and writes.
+        3. The updates to the per-queue task counts and the event log.
         """
         yield bind_named("leave_mark", writer=self._name, number=self._number)
         yield guards.require(Part("changes() = 1", ()), guards.MARK)
@@ -282,7 +283,10 @@ class Writer:
             yield bind_named("sweep_marks")
 
     def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
-        """Yield the queries in `decided` that the commit must recheck, to detect concurrent writes."""
+        """Yield the queries whose results must be unchanged at commit, to rule out concurrent writes.
+
+        `decided` holds a log of each operation's reads and writes.
+        """
         for entry in decided:
             for read in entry.reads:
                 if not self._database.prepared[read.name].may_change or read in self._reads.paged:

@@ -52,7 +52,11 @@ class Batching:
         return self._rows(self.database.prepared[name], params)
 
     def write(self, name: str, params: dict[str, object]) -> None:
-        """Buffer a write statement for the next round trip. If it changes no row, the commit is aborted."""
+        """Buffer a write statement for the next round trip.
+
+        If it changes zero rows, that counts as a conflict with another writer, and the transaction is
+        aborted.
+        """
         statement = self.database.prepared[name]
         if statement.as_rows:
             self._write_rows(statement, [tuple(params[param] for param in statement.params)])
@@ -107,9 +111,9 @@ class Batching:
         return rows
 
     def cache_read(self, read: Read, rows: list[Any]) -> None:
-        """Cache the rows of a read until the next write or lock.
+        """Cache `rows` as the result of the query `read`, until the next write or lock.
 
-        Also cache the results of any other reads that can be derived from these rows.
+        If the same rows also answer other queries, those results are cached too.
         """
         self.seen[read] = rows
         if rows and (implied := self.database.hints.implied_reads.get(type(rows[0]))) is not None:
@@ -144,9 +148,11 @@ class Batching:
             self.missing.add_statement((statement.name, bound), statement.lock)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
-        """Flag the operation for a rerun if any task in `rows` is unlocked or newer than the transaction.
+        """Request a rerun of the operation if the task rows that it just read are unsafe to use.
 
-        `name` is the statement that returned the rows.
+        A task that is not locked could be changed concurrently, so the rerun locks it first. A task updated
+        after this transaction's timestamp needs a rerun with a later timestamp. `name` is the query that
+        returned `rows`.
         """
         if name in self.database.hints.skip_locked:
             self.locked.update(row.serial for row in rows)

@@ -128,7 +128,10 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
 
 
 def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[RV]:
-    """Wrap a psycopg I/O generator, calling `connection.on_silence` whenever a wait times out."""
+    """Wrap a psycopg I/O generator to call `connection.on_silence` while the server is not responding.
+
+    The call is made once per `interval` seconds of silence.
+    """
     silent, ready = 0.0, None
     while True:
         try:
@@ -146,8 +149,8 @@ def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[R
 def _check_connect_timeout(seconds: float) -> None:
     """Raise an error if a new connection has waited too long for a response.
 
-    A connection pooler that has no free server connections still accepts clients, but makes their queries
-    wait.
+    This can happen behind a connection pooler that is full: it accepts the client but leaves its queries
+    waiting.
     """
     if seconds > CONNECT_SECONDS_MAX:
         raise psycopg.OperationalError(

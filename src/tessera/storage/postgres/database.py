@@ -90,7 +90,7 @@ class Database:
 
     @contextmanager
     def plain(self) -> Iterator[Connection]:
-        """Yield the connection that was opened at startup, set up for psycopg's `%s` placeholders."""
+        """Lend the startup connection to a `with` block, in which queries use `%s` instead of `$1`."""
         connection = self._spare[0][0]
         connection.cursor_factory, connection.prepare_threshold = psycopg.Cursor, None
         yield connection

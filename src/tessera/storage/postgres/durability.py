@@ -4,10 +4,9 @@ Transactions commit asynchronously, so that the event log's lock is never held d
 therefore visible before it is on disk. Before returning a result that depends on such a commit, a thread
 forces a sync by running an empty synchronous transaction. Threads that wait at the same time share that sync.
 
-With synchronous replication, PostgreSQL waits indefinitely for a standby to confirm a commit. Tessera cancels
-that wait after a timeout and returns an error, although the primary has committed. A claim that ends this way
-uses up one of the task's attempts without reaching a worker. To keep that from repeating, Tessera rejects
-further writes until a standby responds again.
+With synchronous replication, PostgreSQL waits indefinitely for a standby to confirm a commit. Tessera gives
+up after a timeout and returns an error, although the primary has committed. It then rejects writes until a
+standby responds. Otherwise, each failed claim would still commit and use up one of a task's attempts.
 """
 
 from __future__ import annotations
@@ -58,11 +57,11 @@ class Disk:
     def await_durable(
         self, pipeline: Pipeline, wal_position: PendingResult, opening: Opening, seconds: float | None = None
     ) -> None:
-        """Wait until the rows seen by a transaction are durable. Call this if `is_safe` returned False.
+        """Wait until the rows that a transaction has read are safely on disk.
 
         Commits are visible before they reach the disk, so a crash could otherwise undo a result that was
-        already returned. With synchronous replication, a standby must also confirm the data. If the standby
-        is down, this succeeds only if nothing was written since its last confirmation.
+        already returned. With synchronous replication, a standby must also confirm the data. Raises
+        `UnknownOutcome` if there are unconfirmed writes and no standby responds.
         """
         marks = wal_position.only().marks
         is_known = marks is not None and marks == self._safe_marks
@@ -77,8 +76,8 @@ class Disk:
     def make_durable(self, pipeline: Pipeline, seconds: float | None = None) -> None:
         """Make all earlier commits durable, in the same round trip as any queued statements.
 
-        Raises `UnknownOutcome` if no standby confirms within `seconds` (default: 10), or if the database
-        stops waiting for a standby. The commits are then only on the primary's disk.
+        Raises `UnknownOutcome` if a synchronous standby is required and none confirms within `seconds`
+        (default: 10). The commits are then only on the primary's disk.
         """
         pipeline.connection.warnings.clear()
         with self.bounded(pipeline.connection, seconds):
@@ -100,10 +99,10 @@ class Disk:
                 self._safe_marks = reached.marks
 
     def expects_confirmation(self, opening: Opening) -> bool:
-        """Return True if a synchronous standby seems available to confirm commits, or none is required.
+        """Return True if a write can go ahead without first testing the synchronous standby.
 
-        If this returns False, call `confirm` before committing any writes. It tests the standby with an empty
-        commit, so that a failure leaves the store unchanged.
+        Returns False if a standby is required but seems to be down. In that case, call `confirm()` before
+        writing, to find out with an empty commit instead of a real one.
         """
         self._confirms_unseen = self._confirms_unseen and bool(opening.unseen)
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))
@@ -123,8 +122,9 @@ class Disk:
     def bounded(self, connection: Connection, seconds: float | None = None) -> Iterator[None]:
         """Limit how long a commit on `connection` waits for a standby.
 
-        The limit is `seconds`, or less while the store is closing. At the limit, the wait is cancelled, and
-        the database warns that the commit is only on the primary's disk.
+        The limit is `seconds`, or less while the store is closing. At the limit, the commit returns
+        successfully but is only on the primary's disk. The caller can detect this by checking
+        `connection.warnings`.
         """
         usual, ended_at = connection.on_silence, 0.0
         patience = DATABASE_WAIT_SECONDS_MAX if seconds is None else seconds
@@ -157,5 +157,5 @@ class Disk:
                 connection.execute(ENGINE["end_wait"].text, [waiting.process])
         except (TesseraError, psycopg.Error) as error:
             raise psycopg.OperationalError(
-                "the commit's outcome is unknown: no standby confirmed it, and cancelling the wait failed"
+                "the commit's outcome is unknown: no standby confirmed it, and it could not be interrupted"
             ) from error

@@ -68,16 +68,16 @@ class _Backend:
 
 
 class PostgresEngine(RemoteEngine):
-    """The PostgreSQL engine for threads."""
+    """The PostgreSQL storage engine for synchronous callers, such as the library and the CLI."""
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._database = _opened(url, runtime)
         super().__init__(_Backend(self._database, answer), notifies=True)
 
     def add(self, job: Job) -> None:
-        """Queue a job, and mark it as large if its request has many entries.
+        """Queue an operation to run, marking it as large if it is a bulk request with many items.
 
-        Up to two large jobs run concurrently, so that this process can prepare one while the database
+        Up to two large operations run concurrently, so that this process can prepare one while the database
         executes the other.
         """
         if (size := self._database.hints.sizes.get(name_of(job.verb))) is not None:
@@ -86,7 +86,10 @@ class PostgresEngine(RemoteEngine):
 
 
 class PostgresLoopEngine(RemoteLoopEngine):
-    """The PostgreSQL engine for an event loop. Raises `StoreStarting` if the server may still be starting."""
+    """The PostgreSQL storage engine for callers on an asyncio event loop.
+
+    The constructor raises `StoreStarting` if the server may still be starting.
+    """
 
     def __init__(self, url: str, runtime: Runtime, loop: asyncio.AbstractEventLoop) -> None:
         try:

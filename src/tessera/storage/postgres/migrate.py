@@ -85,7 +85,7 @@ def version_of(connection: psycopg.Connection[Any]) -> int | None:
 
 
 def is_part(connection: psycopg.Connection[Any]) -> bool:
-    """Return True if `tessera migrate-store` has not finished copying a store into this database."""
+    """Return True if the database holds a partial store, from an unfinished `tessera migrate-store`."""
     return bool(_scalar(connection, "select count(*) from meta where name = 'moving'"))
 
 
@@ -104,9 +104,9 @@ def _require_empty(connection: psycopg.Connection[Any]) -> None:
 
 
 def _tables(connection: psycopg.Connection[Any]) -> set[str]:
-    """Return the names of the relations in the current schema.
+    """Return the names of the tables, views and sequences in the current schema.
 
-    This queries `pg_class`, because the server's name cache may be stale after waiting for a lock.
+    This reads `pg_class` directly, so that it sees tables that another process has only just created.
     """
     rows = connection.execute(
         "select c.relname from pg_class c join pg_namespace n on n.oid = c.relnamespace "

@@ -3,9 +3,8 @@
 An operation may act only on rows that were locked before it started to read. If it reads any other row, that
 run of the operation is discarded, the row is locked and the operation runs again.
 
-The first run stops at the first unlocked row, because most operations need only one lock. To avoid restarting
-once per row, later runs keep reading until the operation tries to write, return or raise. All the missing
-locks are then taken together.
+The first run stops at the first unlocked row, because most operations need only one lock. Later runs do all
+their reading first, and the missing locks are then taken together. This avoids one restart per row.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
@@ -24,9 +23,9 @@ class Unlocked(Exception):
 
 
 class MissingLocks:
-    """The locks that an operation needed but did not hold.
+    """The locks that one run of an operation turned out to need.
 
-    An instance is truthy if it holds anything. The engine then takes the locks and reruns the operation.
+    An instance is truthy if the operation must be rerun. The engine takes these locks before the rerun.
     """
 
     __slots__ = ("_stop_early", "not_before", "serials", "statements")
@@ -41,7 +40,7 @@ class MissingLocks:
         return bool(self.serials or self.statements or self.not_before)
 
     def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Record that the operation read tasks that were unlocked or too new, so it must be rerun.
+        """Record that the operation must be rerun, with more tasks locked or with a later timestamp.
 
         Args:
             serials: The row numbers of the tasks to lock before the rerun.
@@ -59,6 +58,10 @@ class MissingLocks:
             raise Unlocked
 
     def abort_if_any(self) -> None:
-        """Raise `Unlocked` if the operation read a row that is unlocked or newer than the transaction."""
+        """Raise `Unlocked` if the running operation must be rerun, so that it stops before writing.
+
+        A rerun is needed if the operation read a row without locking it, or read a row that was updated after
+        the transaction's timestamp.
+        """
         if self.serials or self.statements or self.not_before:
             raise Unlocked

@@ -1,4 +1,4 @@
-"""Inspects a database for `tessera doctor`, without changing it or requiring that the store opens."""
+"""Inspects a PostgreSQL database for `tessera doctor`, even if the store is unusable. Read-only."""
 
 from __future__ import annotations
 
@@ -30,13 +30,14 @@ class Facts(Struct, frozen=True):
 
 
 def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
-    """Inspect a database for `tessera doctor`.
+    """Inspect a database for `tessera doctor`, and return the findings.
 
     Args:
-        times: A query that reports expired leases and other delays. Its result goes in `Facts.times`.
-        nouns: A query that checks the store's contents. Its result goes in `Facts.nouns`.
+        times: A read-only function that looks for delays, such as expired leases.
+        nouns: A read-only function that checks the store's contents.
 
-    Both queries run only if the database holds a complete store with the current schema.
+    Their results go in the `Facts` fields of the same names. They run only if the database holds a complete
+    store with the current schema.
     """
     dsn, known = Dsn(url), migrations()[-1][0]
     facts: dict[str, Any] = {"shown": dsn.shown, "schema_known": known}

@@ -80,9 +80,9 @@ class Readers:
         return self.read_until(self.until(), query, *args)
 
     def read_until(self, until: int, query: Verb, *args: Any) -> Any:
-        """Run a query, retrying after a lost connection until the deadline `until`.
+        """Run a query, retrying after a lost connection.
 
-        Get the deadline from the `until()` method.
+        `until` is when to give up, in microseconds on the monotonic clock (`runtime.elapsed_us()`).
         """
         if (
             (failure := self._connect_error)
@@ -122,10 +122,9 @@ class Readers:
                 self._slots += 1
 
     def _take(self) -> Pipeline | None:
-        """Take an idle connection from the pool, waiting if all are busy.
+        """Take an idle connection from the pool, or return None if the caller should open a new one.
 
-        If none is idle but the pool has room, reserve a slot and return None. The caller must then open the
-        connection.
+        If the pool is full and every connection is busy, this waits for one.
         """
         with self._changed:
             free = self._changed.wait_for(
@@ -160,7 +159,8 @@ class Readers:
     def _run_query(self, pipeline: Pipeline, query: Verb, args: tuple[Any, ...]) -> Any:
         """Run a query, and wait until the data that it saw is durable.
 
-        Commits are visible before they reach the disk, so a crash could otherwise undo the returned result.
+        Commits are visible before they reach the disk. Waiting ensures that a crash cannot undo data that was
+        already returned.
         """
         database, rejection = self._database, None
         try:
@@ -181,9 +181,9 @@ class Readers:
         return result
 
     def _await(self, tx: PostgresSnapshot, pipeline: Pipeline) -> None:
-        """Wait until the rows seen by a query are durable, or raise `Unavailable`.
+        """Wait until the rows that a query read are durable, so that a crash cannot undo its result.
 
-        The timeout is shorter if the synchronous standby is already known to be unresponsive.
+        With synchronous replication, raises `Unavailable` if no standby confirms the rows in time.
         """
         disk = self._database.disk
         try:

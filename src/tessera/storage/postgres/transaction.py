@@ -13,8 +13,8 @@ from tessera.storage.postgres.missing_locks import MissingLocks, Unlocked
 class PostgresTransaction(RemoteTransaction):
     """One operation's view of a PostgreSQL transaction.
 
-    Reads run immediately. Writes are sent with the next round trip, and their row counts are checked before
-    the commit.
+    Reads run immediately. Writes are sent with the next round trip. A write that changes zero rows counts as
+    a conflict and aborts the commit.
 
     If the operation reads a row that it has not locked, it is stopped before it writes anything. The engine
     then takes the lock and reruns the operation.
@@ -32,8 +32,7 @@ class PostgresTransaction(RemoteTransaction):
     def renew(self, overdue_processed: int) -> None:
         """Reset this object so that it can be reused for the next operation or retry.
 
-        `overdue_processed` carries over how many expired leases and other due items that operation has
-        processed.
+        `overdue_processed` is the operation's running total of expired leases and due retries handled.
         """
         self.now = self._writer.now
         self.overdue_processed = overdue_processed

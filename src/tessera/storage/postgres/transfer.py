@@ -161,7 +161,10 @@ class PostgresSource(_Endpoint):
             raise
 
     def rows(self, table: Table, start: Row | None = None) -> Iterator[Row]:
-        """Yield a table's rows after key `start`, decoding any hex-encoded text."""
+        """Yield a table's rows after key `start`.
+
+        Error messages that contain U+0000 are stored as hex on PostgreSQL, and are decoded here.
+        """
         for row in super().rows(table, start):
             yield tuple(map(_decoded, row)) if table.name == "results" else row
 
@@ -215,8 +218,9 @@ class PostgresTarget(_Endpoint):
     def kept(self, table: Table, row: Row) -> Row:
         """Return a row as PostgreSQL would store it.
 
-        PostgreSQL text cannot contain U+0000, so that character is removed. A result's error text is
-        hex-encoded instead, because it is covered by a hash (the receipt) and must not change.
+        PostgreSQL text cannot contain U+0000, so that character is removed. The exception is the `error`
+        column of the `results` table, which must still match the result's hash. A value there that contains
+        U+0000 is hex-encoded instead.
         """
         if not any(isinstance(value, str) and "\0" in value for value in row):
             return row
@@ -240,8 +244,8 @@ class PostgresTarget(_Endpoint):
     def finish(self) -> None:
         """Advance the id sequences and mark the copy as complete, in one transaction.
 
-        Each sequence continues after the highest copied id. If the store was ever restored from a backup,
-        result ids also skip past the numbers that were issued before the restore.
+        Each sequence continues after the highest copied id. If the store was once restored from a backup,
+        result ids also skip the range that the lost results may have used, so that no id is reused.
         """
         with translate_errors():
             with self.connection.transaction():

@@ -3,8 +3,9 @@
 There are three pools, so that one type of work never waits for another: one for claims, one for operations on
 a leased task (such as heartbeats and submits), and one for everything else.
 
-The operations queued in a pool share one transaction, and larger batches cost less per operation. To keep
-batches large, a second thread starts work only when operations have waited a while or the queue is long.
+The operations queued in a pool share one transaction, and larger batches cost less per operation. So normally
+only one thread per pool works, while the next batch builds up. More threads join in if operations have waited
+a while or the queue is long.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ _FULL_SECONDS = 1  # delay before starting another thread after one could not co
 
 
 class WorkerPool:
-    """A job queue and the threads that serve it."""
+    """A queue of write operations (jobs), and the threads that run them on PostgreSQL."""
 
     def __init__(self, database: Database, name: str, deliver: Deliver) -> None:
         self._database = database
@@ -147,10 +148,10 @@ class WorkerPool:
             self._deliver(now)
 
     def _next(self, runner: Runner) -> list[Job] | None:
-        """Wait for the next batch of jobs. Return None once the pool is closed and empty.
+        """Wait for the next batch of operations for `runner` to run.
 
-        An empty list tells the calling thread to connect to the database first. Meanwhile, a thread that is
-        already connected takes the jobs.
+        Returns None once the pool is closed and empty. Returns an empty list if `runner` should connect to
+        the database first, leaving the queued operations to a thread that is already connected.
         """
         with self._changed:
             while not (self._queue and (self._has_room() or self._is_late())):
@@ -171,19 +172,18 @@ class WorkerPool:
             return jobs
 
     def _has_room(self) -> bool:
-        """Return True if the next job can start now.
+        """Return True if another thread may start on the queued operations now.
 
-        Normally only one thread works at a time, so that small jobs pile up into efficient batches. A large
-        job gains nothing from waiting, so it may start in a second thread.
+        That is the case if no thread is working. A bulk request may also start beside one working thread.
+        Small requests wait instead, so that they build up into one efficient batch.
         """
         return self._working == 0 or (self._working == 1 and self._queue[0].is_large)
 
     def _is_late(self) -> bool:
-        """Wait briefly, then return True if this spare thread should start taking jobs.
+        """Wait briefly, then return True if the pool is falling behind and this idle thread should help.
 
-        Normally one thread does all the work. A spare thread helps if the job queue is long or has not moved,
-        or if no other thread is working. Returns False immediately if another thread is already waiting in
-        this method.
+        The pool is falling behind if its queue is long or has not moved, or if no thread is working. Only one
+        thread waits here at a time. Others get False immediately.
         """
         if self._has_standby:
             return False
@@ -209,7 +209,10 @@ def _cause_of(loss: Exception) -> Exception:
 
 
 class Runner:
-    """Runs jobs in a shared transaction, or one by one if that fails. Every job gets an outcome."""
+    """Runs queued write operations (jobs) in a shared transaction, or one by one if that fails.
+
+    Every job ends with a result or an error.
+    """
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -232,9 +235,9 @@ class Runner:
         return self.is_connected
 
     def blocked_claims(self, jobs: list[Job]) -> list[Job]:
-        """Return the claims in `jobs` that are worth retrying because locked tasks were skipped.
+        """Return the claim requests in `jobs` that got no task but may succeed if retried.
 
-        A claim qualifies if it got no task and the last transaction skipped at least one locked task.
+        A claim skips tasks that other transactions have locked. Returns an empty list if no task was skipped.
         """
         empty = self._database.hints.empty_results
         return [job for job in jobs if isinstance(job.outcome, empty)] if self._writer.passed_over else []

@@ -1,12 +1,11 @@
 """Runs write transactions on one PostgreSQL connection.
 
-A transaction takes its locks before it reads the clock. Tasks named in requests are locked in the same round
-trip as `begin`. If an operation reads any other row, the row could change before the commit. The writer
-therefore locks that row and reruns the operation.
+Tasks named in the requests are locked when the transaction begins, before it reads the clock. If an operation
+turns out to need other rows, the writer locks those too and reruns the operation.
 
-Writes are sent with the next round trip and checked together. A write that changed no row has lost a race
-with another transaction, and causes a rollback. Task counts, events and the commit marker (a row that records
-the commit) are written last, so that contended locks are held only briefly.
+Writes are sent with the next round trip. A write that changes no row has conflicted with another transaction,
+and causes a rollback. Task counts, events and the commit marker (a row that records the commit) are written
+last, so that contended locks are held only briefly.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
@@ -146,8 +145,8 @@ class Writer(Batching):
     def _relock(self, missing: MissingLocks) -> None:
         """Take the locks that an operation turned out to need, in one round trip.
 
-        Every node locks in the same order, to avoid deadlocks. The transaction then gets a new timestamp,
-        because it may have waited for the locks.
+        All processes lock in the same order, to avoid deadlocks. Waiting for a lock can take a while, so the
+        transaction's timestamp is refreshed afterwards.
         """
         self.seen.clear()
         locking = []
@@ -173,8 +172,8 @@ class Writer(Batching):
     ) -> None:
         """Set the transaction's timestamp from the database's clock, and prefetch `reads`.
 
-        The queued `locking` statements run first, in the same round trip, so that the timestamp is later than
-        any wait for a lock.
+        `locking` holds lock statements that are already queued. They run first, so the clock is read only
+        once the locks are held.
         """
         queued = self._enqueue_named("opening", scripted=self.database.clock.scripted())
         prefetched = [(read, self.enqueue(self.prepared(read.name), read.values)) for read in reads]
@@ -192,9 +191,8 @@ class Writer(Batching):
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run an operation and return its result or error.
 
-        An operation raises `Overdue` if expired leases or due retries must be processed first. This processes
-        them and reruns the operation. If the backlog is too large for one transaction, it returns `AGAIN`
-        instead.
+        If the operation raises `Overdue`, process the expired leases and due retries, then rerun it. If there
+        are too many for one transaction, return `AGAIN`: the caller must commit and call this again.
         """
         tx = self._transaction
         backlog, job.backlog = job.backlog, None
@@ -215,11 +213,10 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Call `step` repeatedly, taking more locks each time, until it reads only locked rows.
+        """Call `step` and return its result. If it read unlocked rows, lock them and call it again.
 
-        This normally takes at most three runs: one stops at the first unlocked row, one collects all other
-        missing locks, and one succeeds. Raises `LostRace` if concurrent changes keep altering the set of
-        rows.
+        This normally takes at most three calls. Raises `LostRace` if concurrent writes keep changing which
+        rows are needed.
         """
         tx = self._transaction
         for run in range(RELOCKS_MAX):
@@ -242,7 +239,8 @@ class Writer(Batching):
     def _commit(self) -> None:
         """Write the buffered task counts and events, then commit the transaction.
 
-        Raises `LostRace` if one of the operations' writes changed no row.
+        Raises `LostRace` if a buffered write changed no row, which means that another transaction got there
+        first.
         """
         events = self.pending.events
         wrote = self._has_written()

@@ -82,7 +82,7 @@ class Target:
 
 
 class LockedTarget(Target):
-    """A restore destination that is an existing store, under an exclusive lock."""
+    """An existing store that a backup will overwrite. The store is locked exclusively."""
 
     def __init__(self, path: str, connection: apsw.Connection) -> None:
         super().__init__(path)
@@ -93,7 +93,7 @@ class LockedTarget(Target):
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
         """Replace the store's contents with those of `new_file`, in one transaction.
 
-        `reach` is a hook for crash tests.
+        `reach` is called just before and after the replacement, so that tests can simulate a crash there.
         """
         with connect_read_only(new_file) as fresh:
             self._connection.execute("pragma synchronous = full")
@@ -124,9 +124,10 @@ class DamagedTarget(Target):
 
 @contextmanager
 def target(path: str) -> Iterator[Target]:
-    """Lock the destination of a restore and yield the matching `Target`.
+    """Lock `path` for a restore, and yield an object whose `put()` installs the backup there.
 
-    Raises `Unavailable` if the store is in use, or if the file is another program's database.
+    The path may be unused, a store or a damaged file. Raises `Unavailable` if the store is in use, or if the
+    file is another program's database.
     """
     if not os.path.lexists(path):
         yield Target(path)

@@ -1,14 +1,12 @@
 """Copies the write-ahead log (WAL) into the database file, which SQLite calls a checkpoint.
 
 The library and CLI checkpoint in the committing thread, once the WAL is large or holds many commits
-(`AfterCommits`). The size threshold fits about three large blobs, so that uploads rarely have to wait for
-one.
+(`AfterCommits`). The size threshold fits about three large blobs, so that few uploads trigger a checkpoint.
 
-The service checkpoints in a background thread, so that no operation waits (`Checkpointer`). Its usual
-checkpoints block no other connection, but under constant load they never let SQLite reuse the WAL from the
-beginning. When the WAL grows long, the thread therefore forces such a restart, which blocks writers for a few
-milliseconds. It truncates the file only if it has grown very large, because truncating takes ten times as
-long.
+The service checkpoints in a background thread, so that no operation waits (`Checkpointer`). These checkpoints
+block no other connection, but under constant load the WAL keeps growing. When it gets long, the thread blocks
+writers for a few milliseconds and makes SQLite restart the WAL from the beginning. The file is truncated only
+if it is very large, because that takes ten times as long.
 """
 
 from __future__ import annotations
@@ -46,8 +44,7 @@ _BACKOFF_ROUNDS_MAX = 16  # the longest backoff, in rounds
 class AfterCommits:
     """A commit hook that runs a checkpoint when the write-ahead log (WAL) is long or has many commits.
 
-    A short WAL is faster: it stays cached in memory, and SQLite can overwrite the file instead of extending
-    it.
+    After a checkpoint, SQLite reuses the WAL from the beginning. That keeps the file small and writes fast.
     """
 
     def __init__(self, connection: apsw.Connection, moving: CheckpointLock) -> None:
@@ -74,7 +71,10 @@ class AfterCommits:
 
 
 class Checkpointer:
-    """A thread that keeps the WAL short, and exits the process if the store's files are removed."""
+    """A background thread that checkpoints SQLite's write-ahead log (WAL) to keep it short.
+
+    It exits the process if the store's files are removed or replaced, because further writes would be lost.
+    """
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -120,8 +120,8 @@ class Checkpointer:
     def _is_read_only(self) -> bool:
         """Return True if the disk no longer accepts writes.
 
-        On a writable disk, this also refreshes SQLite's read mark in the -shm file. Readers can share an
-        up-to-date mark without writing, so queries keep working if the disk turns read-only later.
+        While the disk is writable, this also runs a trivial query if needed. That keeps SQLite's -shm file up
+        to date, so that reads can continue if the disk turns read-only later.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:
@@ -146,8 +146,7 @@ class Checkpointer:
     def _catch_up(self) -> None:
         """Checkpoint and sync most of the WAL in advance, without blocking writers.
 
-        Call this just before restarting the WAL. The restart does block writers, and then has little left to
-        do.
+        Restarting the WAL blocks writers. Call this just beforehand to keep that pause short.
         """
         for _ in range(_CATCH_UPS):
             try:
@@ -160,9 +159,9 @@ class Checkpointer:
     def _sync_failed(self) -> None:
         """Exit the process after a failed sync of the database file, unless the disk has become read-only.
 
-        The kernel may have dropped pages that SQLite considers checkpointed, and the next sync would not
-        report the loss. Restarting the WAL would then overwrite the only copy of those pages. On a read-only
-        disk the WAL cannot restart, so it is safe to continue.
+        After a failed sync, some pages may exist only in the write-ahead log (WAL). Exiting keeps this
+        process from overwriting them there. A read-only disk cannot be overwritten, so it is safe to
+        continue.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is None:
@@ -180,7 +179,7 @@ class Checkpointer:
         self._connection.set_busy_timeout(wait_ms)
         try:
             if not self._locks.writing.take(self, wait_ms):
-                raise apsw.BusyError("another process is writing")
+                raise apsw.BusyError("cannot restart the write-ahead log: another process is writing")
             self._restarted, _ = self._connection.wal_checkpoint(mode=mode)
         except apsw.BusyError:
             self._rounds_to_skip = self._backoff = min(2 * self._backoff or 1, _BACKOFF_ROUNDS_MAX)

@@ -11,10 +11,10 @@ from tessera.core.runtime import Runtime
 
 
 class Clock:
-    """A thread-safe clock that returns `max(wall clock, last timestamp + elapsed time)`.
+    """A thread-safe wall clock that never goes backwards.
 
-    If the wall clock steps back, the monotonic clock takes over, so an expired lease never becomes valid
-    again.
+    If the system time steps back, this clock keeps advancing from its last value. An expired lease therefore
+    never becomes valid again.
     """
 
     def __init__(self, runtime: Runtime) -> None:

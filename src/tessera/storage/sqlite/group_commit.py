@@ -19,7 +19,10 @@ from tessera.storage.jobs import Job
 
 
 class Waiter:
-    """A thread's entry in the group commit queue. An entry without a job requests exclusive access."""
+    """A thread that is waiting for its turn to write to SQLite.
+
+    `job` is the operation to run. If `job` is None, the thread wants the write connection to itself.
+    """
 
     __slots__ = ("asleep", "job", "others")
 
@@ -46,13 +49,13 @@ class GroupCommit:
         self._complete: threading.Lock | None = None  # held until that many threads are waiting
 
     def __len__(self) -> int:
-        """Return the number of threads waiting for the leader."""
+        """Return the number of threads that are waiting to write."""
         return len(self._waiting)
 
     def join(self, waiter: Waiter, seconds: float = -1) -> bool:
-        """Wait in the queue. Return True if this thread has become the leader, which runs the waiting jobs.
+        """Wait for a turn to write. Return True if this thread must now run the batch, as the leader.
 
-        Returns False if another thread has run `waiter`'s job, or if `seconds` have passed (-1 means no
+        Returns False if another thread has run `waiter`'s operation, or if `seconds` have passed (-1 means no
         timeout). A leader must call `leave` when it is done.
         """
         with self._mutex:
@@ -71,10 +74,10 @@ class GroupCommit:
         return self._leader is waiter
 
     def take(self, leader: Waiter, seconds: float) -> list[Waiter]:
-        """Remove a batch of waiting threads from the queue. The caller must run their jobs and wake them.
+        """Collect the waiting threads whose operations the caller will run. The caller must wake them.
 
-        First wait until there are as many waiters as in the last batch, or until no thread has arrived for
-        `seconds`. A waiter that wants exclusive access stays in the queue, and so do the waiters behind it.
+        To fill the batch, this waits until it is as large as the last one, or until no thread has arrived for
+        `seconds`. The batch ends before any thread that wants the write connection to itself.
         """
         if len(self._waiting) < self._last_followers:
             self._wait(seconds)
@@ -87,7 +90,7 @@ class GroupCommit:
         return leader.others
 
     def leave(self, waiter: Waiter) -> None:
-        """Leave the queue. If `waiter` is the leader, make the next waiting thread the leader.
+        """Stop waiting to write. If it was `waiter`'s turn, pass the turn to the next waiting thread.
 
         If this call is interrupted, it is safe to call it again.
         """

@@ -8,7 +8,7 @@ So each process also holds Linux OFD locks (`F_OFD_SETLK`), which closing anothe
 They do three things:
 
 - keep SQLite in other processes from deleting the WAL or recreating the `-shm` file;
-- let only one Tessera process write, and only one checkpoint, at a time;
+- allow only one writing process and one running checkpoint at a time;
 - detect a store that is open under two paths, such as hard links.
 
 Why: docs/decisions/sqlite.md#locks-that-survive-a-closed-file
@@ -68,10 +68,10 @@ class WalPosition(Struct, frozen=True):
     moving: int  # frames that a checkpoint has copied or is copying
 
     def holds(self, later: WalPosition) -> bool:
-        """Return True if a query that ran from position `self` to position `later` read consistent data.
+        """Return True if a query saw consistent data, given the WAL's state before and after it ran.
 
-        Returns False if a checkpoint may have copied newer commits into the database file, or if SQLite may
-        have overwritten a part of the WAL that the query needed.
+        `self` is the state before, and `later` is the state after. Returns False if a checkpoint or a WAL
+        restart may have overwritten pages that the query needed.
         """
         if later.restarts == self.restarts:
             return later.moving <= self.frames
@@ -80,10 +80,10 @@ class WalPosition(Struct, frozen=True):
 
 
 def has_read_mark(header: bytes) -> bool:
-    """Return True if the next reader can start without writing to the -shm file.
+    """Return True if a new SQLite reader can start without writing to the -shm file.
 
-    A reader needs a read mark (its WAL position) in that file. It need not write one if an up-to-date mark
-    exists, or if the whole WAL has been checkpointed.
+    `header` is that file's header. Readers normally record their position in the write-ahead log there. No
+    write is needed if the current position is already recorded, or if the whole log has been checkpointed.
     """
     frames, _, moved, _ = _HEADER.unpack(header)
     return moved == frames or frames in _MARKS.unpack_from(header, 104)
@@ -98,7 +98,7 @@ def wal_position(header: bytes) -> WalPosition:
 class WriteLock:
     """A file lock that keeps other processes from writing to a SQLite store.
 
-    Connections within one process share the lock, because SQLite already serializes their writes.
+    Connections within this process share the lock. SQLite's own locking keeps them from writing concurrently.
     """
 
     def __init__(self, file: int) -> None:
@@ -187,8 +187,8 @@ class LastingLocks:
     def fileno(self) -> int:
         """Return a file descriptor of the database file.
 
-        Use this descriptor instead of opening the file again, because closing the file would drop SQLite's
-        locks.
+        Use this instead of opening the file yourself. Closing any descriptor of the file would release all of
+        this process's SQLite locks on it.
         """
         return self._store
 
@@ -200,12 +200,11 @@ class LastingLocks:
     def close(self, last: apsw.Connection | None = None) -> None:
         """Release the store's file locks, close the connection `last`, then close the files.
 
-        On closing, SQLite removes the -wal and -shm files if it sees no other locks on the store. This
-        object's locks would look like another process's, so they are released first. SQLite's own locks are
-        retaken, in case other code dropped them by closing one of the files.
-
-        Unlocking is explicit, because a child process may still share the descriptors.
+        The locks go first so that SQLite can delete the -wal and -shm files if no other process uses the
+        store.
         """
+        # Retake SQLite's own POSIX locks, in case other code dropped them by closing one of the files. Then
+        # release our OFD locks explicitly, because a child process may still share the descriptors.
         for file, span in ((self._store, _OPEN), (self.index, _INDEX)):
             if file is not None:
                 with suppress(OSError):
@@ -216,7 +215,7 @@ class LastingLocks:
         self.forget()
 
     def forget(self) -> None:
-        """Close the file descriptors without unlocking. After a fork, the other process keeps the locks."""
+        """Close the file descriptors without unlocking, so that a forked child leaves its parent's locks."""
         if self._header is not None:
             self._header.close()
         if self.index is not None:
@@ -247,8 +246,8 @@ _mutex = threading.Lock()
 def hold(path: str, make: Callable[[], None]) -> LastingLocks:
     """Acquire this process's file locks on the store at `path`, or share them if they are already held.
 
-    Call `release_locks` when done. `make` must create the database in WAL mode. It is called first if needed,
-    because SQLite cannot switch modes while the locks are held.
+    Call `release_locks` when done. If there is no database in WAL mode at `path` yet, `make()` is called to
+    create one before the locks are taken.
     """
     with _mutex:
         locks = held(path)
@@ -263,7 +262,10 @@ def hold(path: str, make: Callable[[], None]) -> LastingLocks:
 
 
 def release_locks(locks: LastingLocks, last: apsw.Connection | None) -> None:
-    """Close the connection `last`, and release the file locks if nothing else in this process uses them."""
+    """Undo one `hold()` call. The store's file locks are released when their last user is gone.
+
+    `last` is the caller's remaining SQLite connection, if any, and is closed here.
+    """
     with _mutex:
         locks.users -= 1
         if locks.users:
@@ -294,10 +296,10 @@ def _has_log(path: str) -> bool:
 def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
     """Block checkpoints during a `with` block, so that they cannot overwrite a reader's snapshot.
 
-    SQLite's read lock normally protects the snapshot. But that lock is lost if other code in this process
-    closes the store's files.
+    SQLite's read lock normally does this, but POSIX drops that lock as soon as any code in this process opens
+    and closes the same file.
 
-    Does nothing if `locks` is None, which means that this process has no engine open on the store.
+    Does nothing if `locks` is None, which means that this process does not have the store open.
     """
     if locks is None:
         yield
@@ -311,10 +313,10 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
 
 
 def name_lock_offset(path: str) -> int:
-    """Return the offset of the byte to lock in the database file, to detect a store open under two paths.
+    """Return which byte of the database file to lock, to announce the path that this process uses.
 
-    Each path, such as a hard link, gets its own -shm file, and the offset is a hash of that file's inode. A
-    lock on any other such byte therefore reveals a second path.
+    Different paths to one store, such as hard links, give different offsets. A process can therefore detect
+    that the store is also open under another path, which is unsafe.
     """
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))
@@ -361,7 +363,7 @@ def _fcntl(command: int | None, file: int, flock: bytes) -> bytes | None:
 
 
 def _forget() -> None:
-    """Close the inherited descriptors in a forked child. The parent keeps its locks."""
+    """In a forked child, close the store files inherited from the parent, without unlocking them."""
     global _mutex
     _mutex = threading.Lock()
     while _held:

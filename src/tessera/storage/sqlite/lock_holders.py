@@ -26,7 +26,7 @@ _READER_BYTES = range(123, 128)  # locked by readers of a snapshot
 class Holders:
     """The ids of the processes that are using a store.
 
-    `known` is False, and the sets are empty, if the kernel's lock table could not be read.
+    If the kernel's lock table could not be read, `known` is False and no processes are listed.
     """
 
     known: bool = False

@@ -4,9 +4,8 @@ A turn is one iteration of the event loop. Operations that arrive during a turn 
 turn, in the open transaction. While another process holds the write lock, operations stay queued and the loop
 keeps running.
 
-On a fast disk, the transaction stays open as long as each turn brings several more operations. Then the
-loop's own thread commits, syncs and responds. A separate sync thread would cost more, because the two threads
-would compete for the interpreter.
+On a fast disk, the transaction stays open while operations keep arriving. The loop's own thread commits,
+syncs and responds. A separate sync thread would be slower, because of contention for the GIL.
 
 On a slow disk, a separate thread syncs while the loop keeps running operations. Clients tend to send their
 requests in waves, which would leave the loop idle during each sync. A busy turn therefore commits the first
@@ -223,7 +222,7 @@ class LoopEngine:
     def _run_immediately(self, job: Job) -> None:
         """Run a high-priority operation now, commit it, sync the disk and deliver its outcome.
 
-        Operations that were already waiting for a commit or a sync are completed with it.
+        The same commit and sync also complete any operations that had already run.
         """
         self._ran_urgent = True
         self._queue.appendleft(job)
@@ -262,7 +261,7 @@ class LoopEngine:
             self._batch += [job for job in jobs if job.outcome is not AGAIN] if again else jobs
 
     def _commit(self) -> None:
-        """Commit the open transaction. Its operations then wait for a sync."""
+        """Commit the open transaction. Its results are held back until the next disk sync."""
         jobs, self._batch = self._batch, []
         if self._writer.open:
             try:

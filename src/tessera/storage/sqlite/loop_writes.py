@@ -1,8 +1,7 @@
-"""Lets an application's event loop write to a SQLite store that threads also use.
+"""Runs SQLite writes for async application code, using the same connection as synchronous callers.
 
-Operations that arrive during one iteration of the loop run on the loop, in one transaction. The transaction
-begins and commits within a single callback. So no transaction is open while a coroutine blocks, forks or
-calls the synchronous API.
+Operations that arrive during one iteration of the event loop share a transaction. It begins and commits
+within a single callback, so application code never runs while it is open.
 
 Anything that may block runs in a thread: disk syncs, checkpoints, and transactions that must wait for the
 write lock.
@@ -35,13 +34,13 @@ class SharedEngine(Protocol):
     """The methods that an event loop needs from the thread-based SQLite engine, `DirectEngine`."""
 
     def run_together(self, jobs: list[Job], *, wait: bool) -> None:
-        """Run jobs in one transaction and set their outcomes."""
+        """Run the write operations in `jobs` in one transaction, and store each result on its job."""
 
     def is_durable(self, jobs: list[Job]) -> bool:
-        """Return True if the jobs' outcomes are on disk."""
+        """Return True if the commits that contain the operations in `jobs` are on disk."""
 
     def make_durable(self, jobs: list[Job]) -> None:
-        """Wait until the jobs' outcomes are on disk."""
+        """Wait until the commits that contain the operations in `jobs` are on disk."""
 
     def version(self) -> object:
         """Return a value that changes with every commit by any process."""
@@ -72,11 +71,11 @@ class SqliteLoopWrites:
         return future
 
     def forget_changes(self) -> None:
-        """Remember the store's latest commit, so that `changed()` waits for a newer one."""
+        """Ignore all commits so far, so that `changed()` waits for a new one."""
         self._version = self._engine.version()
 
     async def changed(self, queues: Collection[str]) -> None:
-        """Poll until any process commits to the store. `queues` is ignored, so every commit counts."""
+        """Wait until any process commits to the store, whether or not the commit affects `queues`."""
         seconds = CHECK_SECONDS_MIN
         while self._engine.version() == self._version:
             await asyncio.sleep(seconds)

@@ -109,7 +109,7 @@ def _is_of_this_version(connection: apsw.Connection, version: int) -> bool:
 
 
 def _step(connection: apsw.Connection, runtime: Runtime, known: list[Migration]) -> bool:
-    """Create the schema or apply the next migration. Return False if it must be called again."""
+    """Create the schema or apply the next migration. Return True once the schema is known to be current."""
     if not connection.execute("select count(*) from sqlite_schema").get:
         connection.execute(f"pragma application_id = {APPLICATION_ID}")
         connection.execute(schema(known))

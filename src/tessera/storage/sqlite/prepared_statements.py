@@ -77,10 +77,9 @@ class Prepared:
 
 
 class Remembered(Prepared):
-    """A query that caches its results.
+    """A query that caches its results until certain write statements run.
 
-    The cache is cleared when certain write statements run. The `.sql` file lists them in a `-- remembered
-    until:` comment above the query.
+    Those statements are named in the query's `-- remembered until:` header in `statements.sql`.
     """
 
     __slots__ = ("rows",)
@@ -114,7 +113,7 @@ class Remembered(Prepared):
 class PreparedStatements(dict[str, Prepared]):
     """One connection's statements, keyed by statement name. Each is prepared on first use.
 
-    The statements share a cursor, because resetting a cursor costs half as much as creating one.
+    All the statements reuse one cursor, which is faster than creating a cursor for each execution.
     """
 
     def __init__(
@@ -150,9 +149,8 @@ def prepare(
 ) -> PreparedStatements:
     """Return the SQL statements for a connection, keyed by statement name.
 
-    `statements` defaults to all of Tessera's statements. `remember` enables result caching, which is safe
-    only for a connection that sees every write. Statements are not validated here: tests check each statement
-    against the schema and against its row type.
+    `statements` defaults to all of Tessera's statements. `remember` enables result caching. Use it only for
+    the write connection, because other connections do not clear their caches after a write.
     """
     catalogued = catalogue.stores() if statements is None else statements
     return PreparedStatements(connection, cursor, catalogued, remember=remember)

@@ -1,4 +1,4 @@
-"""Inspects a store's file for `tessera doctor`, without changing it or requiring that it opens."""
+"""Inspects a store's file for `tessera doctor`, without changing it. Works on damaged files too."""
 
 from __future__ import annotations
 

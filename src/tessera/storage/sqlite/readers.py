@@ -65,10 +65,11 @@ class Reader:
         self.durable_version: int | None = None
 
     def read(self, query: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
-        """Run a query in its own transaction, and return its result once the data that it read is on disk.
+        """Run a query in its own transaction and return its result.
 
-        In the rare case that SQLite overwrites the data during the query, the query is rerun with WAL
-        checkpoints blocked.
+        Commits are visible before they are synced, so this waits until the data that it read is on disk. In
+        the rare case that SQLite overwrites the data during the query, the query is rerun with checkpoints
+        blocked.
         """
         try:
             result, version = self._run_query(query, runtime, args)
@@ -104,10 +105,9 @@ class Reader:
                 self.execute("rollback")
 
     def _begin(self) -> tuple[bytes, int]:
-        """Begin a read transaction. Return the -shm file's header and the last stored timestamp.
+        """Begin a read transaction. Return the -shm file's header and the time of the store's last write.
 
-        The header records the state of the write-ahead log at the start of the transaction. Under heavy
-        writes it may be slightly out of date, which at worst causes a needless rerun of the query.
+        The caller compares the header with a later one, to detect whether its snapshot was overwritten.
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()

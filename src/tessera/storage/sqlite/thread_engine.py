@@ -91,7 +91,7 @@ class DirectEngine:
         return Done(job.outcome)
 
     def read(self, query: Verb, *args: Any) -> Any:
-        """Run a read-only operation concurrently with the writer."""
+        """Run a read-only operation on a separate connection, so that it does not block writes."""
         self._check()
         self._check_files()
         return self._readers.read(query, *args)
@@ -103,12 +103,13 @@ class DirectEngine:
         return SqliteLoopWrites(self, loop, threads)
 
     def run_together(self, jobs: list[Job], *, wait: bool) -> None:
-        """Run `jobs` as a batch and set their outcomes, which may not be on disk yet.
+        """Run the write operations in `jobs` as a batch, without waiting for them to reach the disk.
 
-        The jobs share one transaction if possible, and are otherwise retried one by one. If `wait` is False,
-        this neither retries nor waits for a lock or a disk sync.
+        Each `job.outcome` must be `AGAIN` on entry, and is replaced by the job's result or error. A job whose
+        outcome is still `AGAIN` has not finished and must be run again.
 
-        Set each job's outcome to `AGAIN` beforehand. If it is still `AGAIN` afterwards, run the job again.
+        If the shared transaction fails, the jobs are retried one by one. If `wait` is False, this neither
+        retries nor waits for a lock.
         """
         alone = Waiter(None)
         try:
@@ -118,7 +119,7 @@ class DirectEngine:
             self._group_commit.leave(alone)
 
     def is_durable(self, jobs: list[Job]) -> bool:
-        """Return True if the jobs' outcomes are on disk."""
+        """Return True if the commits that contain the operations in `jobs` are on disk."""
         return self._writer.wal.synced >= max(job.number for job in jobs)
 
     def make_durable(self, jobs: list[Job]) -> None:

@@ -1,8 +1,8 @@
 """Tracks how much of the write-ahead log is on disk.
 
 A commit does not sync the disk. Instead, each commit gets a number. A caller that needs durability waits
-until a sync has covered that number, and one sync covers all earlier commits. A commit by another process
-also gets a number, because this process cannot know whether that commit was synced.
+until a sync has covered that number, and one sync covers all earlier commits. Other processes' commits may
+not be synced either, so they are numbered and waited for in the same way.
 """
 
 from __future__ import annotations
@@ -47,9 +47,9 @@ class Wal:
             os.close(directory)
 
     def commit(self) -> int:
-        """Register that a new commit, by any process, is in the log. Return a sequence number for it.
+        """Assign the next sequence number to a commit that was just made or seen, and return it.
 
-        Pass the number to `cover()` to wait until the commit is on disk.
+        Pass the number to `cover()` to wait until that commit is on disk.
         """
         with self._numbering:
             self.committed += 1

@@ -54,8 +54,7 @@ class SqliteTransaction(PendingTransaction):
     def renew(self, overdue_processed: int) -> None:
         """Reset this object so that it can be reused for the next operation or retry.
 
-        `overdue_processed` carries over how many expired leases and other due items that operation has
-        processed.
+        `overdue_processed` is the operation's running total of expired leases and due retries handled.
         """
         self.now = self._writer.clock.instant()
         self.overdue_processed = overdue_processed
@@ -203,19 +202,18 @@ class Writer:
             raise translate_error(error) from error
 
     def attempt(self, jobs: list[Job]) -> None:
-        """Run jobs in the open transaction and set each job's outcome to a result or a `TesseraError`.
+        """Run the operations in `jobs` in the open transaction, and store each result or error on its job.
 
-        A job that is still clearing a large backlog, such as expired leases, gets the outcome `AGAIN`.
-        Commit, then run that job again.
+        An operation may first have to process more expired leases or due retries than fit in one transaction.
+        Its outcome is then `AGAIN`: commit, and run the job again.
         """
         run_grouped(jobs, self._run_operation)
 
     def _run_operation(self, job: Job, verb: Verb, args: tuple[Any, ...]) -> Any:
         """Run an operation and return its result or error.
 
-        An operation raises `Overdue` if expired leases or due retries must be processed first. This processes
-        them and reruns the operation. If the backlog is too large for one transaction, it returns `AGAIN`
-        instead.
+        If the operation raises `Overdue`, process the expired leases and due retries, then rerun it. If there
+        are too many for one transaction, return `AGAIN`: the caller must commit and call this again.
         """
         tx = self._transaction
         tx.passed_over.clear()
