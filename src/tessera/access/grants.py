@@ -32,9 +32,9 @@ if TYPE_CHECKING:
 class Caller(Struct, frozen=True):
     """The identity and permissions behind a request.
 
-    `queues`, `kinds` and `effects` limit the tasks that the caller may handle, by queue, task kind and level
-    of side effects. None means no restriction. A caller without a `key_id` is the store's owner, who opened
-    the database directly.
+    `queues` and `kinds` limit which tasks the caller may handle. `effects` limits what those tasks may do,
+    such as only read, or write to a repository. None means no restriction. A caller without a `key_id` is the
+    store's owner, who opened the database directly.
     """
 
     key_id: str | None = None
@@ -52,7 +52,7 @@ class Caller(Struct, frozen=True):
         return "admin" in self.scopes
 
     def record(self, tx: Transaction, event: str, queue: int | None = None, /, **data: object) -> None:
-        """Log an event, attributed to the id of the caller's API key and not tied to any task."""
+        """Add an entry to the event log, with the caller's API key as its author."""
         tx.event(event, queue, key_id=self.key_id, data=json_text(data) if data else None)
 
 
@@ -183,21 +183,27 @@ def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Seq
     if request.effect_classes is not None:
         effects = frozenset(EFFECT_RANK[name] for name in request.effect_classes)
         if caller.effects is not None and not caller.effects >= effects:
-            raise ScopeDenied("the API key does not allow all the side effects requested in `effect_classes`")
+            raise ScopeDenied(
+                "`effect_classes` lists side effects that the API key does not allow: "
+                "omit it to claim any task that the key allows"
+            )
     return None if kinds is None else sorted(kinds), None if effects is None else sorted(effects)
 
 
 def may_resume(caller: Caller, parked_by: str | None) -> None:
-    """Raise `Forbidden` if the caller tries to supply the input that it asked for itself.
+    """Raise `Forbidden` if the API key that paused a task for input tries to resume that task.
 
-    `parked_by` is the API key that paused the task to wait for input. Admins are exempt.
+    `parked_by` is the id of the key that paused the task. Admins are exempt.
     """
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
-        raise Forbidden("this API key made the task wait for input, so it may not resume it: use another key")
+        raise Forbidden("a task cannot be resumed with the API key that asked for input: use another key")
 
 
 def may_answer(caller: Caller, asked_by: str | None) -> None:
-    """Raise `Forbidden` if a non-admin key tries to answer its own question."""
+    """Raise `Forbidden` if a question is being answered with the same API key that it was asked with.
+
+    Admins are exempt.
+    """
     if caller.key_id is not None and caller.key_id == asked_by and not caller.admin:
         raise Forbidden("this API key asked the question, so it may not answer it: use another key")
 

@@ -20,8 +20,8 @@ class Guarded:
 
     Attributes:
         verb: The wrapped operation.
-        provisional: True if the operation may return before its writes reach the disk. A crash can
-            lose those writes until a later operation has committed.
+        provisional: True if the operation may return before its writes reach the disk. Those writes
+            are lost if a crash happens before the next durable commit.
         low_priority: True if other queued operations should run first.
         urgent: True if the operation is time-critical and should run before others.
     """

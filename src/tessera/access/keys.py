@@ -56,10 +56,11 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
 
 
 def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: ApprovalBody) -> Approval:
-    """Create a single-use token with which an admin can issue a key for `public` tasks.
+    """Approve issuing one API key whose tasks may act on the outside world, such as by sending email.
 
-    Such tasks act on the outside world. The token is valid for one hour, and only for exactly the given
-    permissions. Creating a token requires direct access to the store, without an API key.
+    Returns a single-use token, which an admin passes to `issue_key` within one hour. The new key must have
+    exactly the permissions listed in this request. Approving requires direct access to the store, without an
+    API key.
     """
     grants.require_owner(caller)
     token = f"approval_{runtime.token()}"
@@ -118,7 +119,7 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
     """
     if token is None:
         raise ScopeDenied(
-            "issuing a key for tasks with `public` side effects needs an approval token: "
+            "a key for tasks that act on the outside world (`public`) needs an approval token: "
             "run `tessera approvals issue` on the store's machine"
         )
     sha256 = key_lookup.digest(token)
@@ -126,7 +127,7 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
     fresh = found is not None and found.key_id is None and tx.now < found.expires_at
     if found is None or not fresh or found.grant_json != _grant_json(grant):
         raise ScopeDenied(
-            "the approval does not exist, was already used, has expired, or is for different permissions: "
+            "the approval token is unknown, already used, expired, or for a key with other permissions: "
             "get a new one with `tessera approvals issue`"
         )
     return sha256
@@ -154,11 +155,13 @@ def _check_workspace(tx: Transaction, grant: ApprovalBody) -> None:
     without that scope must not name a workspace.
     """
     if (RUNTIME in grant.scopes) != (grant.workspace_id is not None):
-        raise InvalidRequest(f"workspace_id: give both a workspace and the {RUNTIME} scope, or neither")
+        raise InvalidRequest(
+            f"workspace_id: required if `scopes` includes {RUNTIME}, and not allowed otherwise"
+        )
     if grant.workspace_id is None:
         return
     if grant.scopes != [RUNTIME]:
-        raise InvalidRequest(f"scopes: {RUNTIME} cannot be combined with other scopes")
+        raise InvalidRequest(f"scopes: {RUNTIME} must be the key's only scope; issue a second key for others")
     if tx.one("workspace_named", workspace_id=grant.workspace_id) is None:
         raise NotFound(f"workspace {grant.workspace_id} does not exist: define it first")
 

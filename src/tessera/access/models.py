@@ -14,10 +14,9 @@ Effects = Annotated[list[EffectClass], Meta(min_length=1, max_length=len(names.E
 
 
 class ApprovalBody(Model, frozen=True):
-    """The permissions of an API key.
+    """A request to approve an API key before it is issued, listing the key's permissions.
 
-    The store's owner sends them to approve a key in advance. The approval is valid only for a key with
-    exactly these permissions.
+    The approval is valid only for a key with exactly these permissions.
     """
 
     queues: Covered = field(default_factory=lambda: [names.ALL])

@@ -46,7 +46,8 @@ class Recipient(Struct, frozen=True):
 class Redemption(Struct, frozen=True):
     """An attempt to use a sign-in link.
 
-    `uids` holds the ids of the local users who own the client's socket, as far as the service can tell.
+    `uids` identifies the operating system user who is connecting, if known. It is checked against the user
+    that the link was made for.
     """
 
     token: str
@@ -89,7 +90,7 @@ def link(url: str, token: str, page: str = "/") -> str:
 def issue(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipient) -> str:
     """Create the token for a new sign-in link, and delete expired tokens.
 
-    The caller must be the store's owner, and must not be an agent.
+    The caller must have opened the database directly, without an API key, and must not be an agent.
     """
     grants.require_owner(caller)
     if caller.is_agent:

@@ -1,7 +1,7 @@
 """A minimal asyncio HTTP and HTTPS client, used when there is no proxy.
 
-It uses non-blocking sockets rather than asyncio's transports. An idle connection then belongs to no event
-loop, and closing a connection takes effect immediately, even if the loop never runs again.
+It uses non-blocking sockets rather than asyncio's transports, which are tied to an event loop. A plain socket
+can be closed immediately, even after the loop has stopped.
 """
 
 from __future__ import annotations

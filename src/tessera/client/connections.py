@@ -43,7 +43,10 @@ class Connections(Generic[AnyPool]):
         self._inherited: list[AnyPool] = []
 
     def current(self) -> AnyPool:
-        """Return the current process's pool. A closed pool stays closed after a fork."""
+        """Return this process's connection pool.
+
+        A forked child gets a new pool on its first call, unless the parent's pool was already closed.
+        """
         if os.getpid() != self._process and not self._pool.is_closed:
             self._inherited.append(self._pool)
             self._pool, self._process = self._make(), os.getpid()

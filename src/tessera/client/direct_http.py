@@ -37,7 +37,7 @@ _SIMPLE: Final = re.compile(
 
 
 def supports(url: str) -> bool:
-    """Return True if this module can handle the URL."""
+    """Return True if the URL is simple enough to use as is, without escaping or normalizing."""
     found = _SIMPLE.fullmatch(url)
     return found is not None and 0 < int(found[1] or 80) <= _PORT_MAX
 
@@ -216,5 +216,5 @@ def _is_readable(connection: socket.socket) -> bool:
 
 
 def read_error(error: OSError) -> Unavailable:
-    """Return the error for a connection that failed while the response was awaited."""
+    """Convert a socket error that occurred while waiting for a response into `Unavailable`."""
     return no_response_error("ReadTimeout" if isinstance(error, TimeoutError) else "ReadError")

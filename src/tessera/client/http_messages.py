@@ -267,7 +267,8 @@ def _seconds(value: Raw) -> float:
 def _in_header(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for an HTTP header.
 
-    Raise `InvalidRequest` if the value is unsafe in a header and the request (`document`) fails validation.
+    If the value is not visible ASCII, the whole request (`document`) is validated first, so that the caller
+    gets the usual `InvalidRequest` for a bad field.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
@@ -278,8 +279,8 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for a segment of the URL path.
 
-    Raise `InvalidRequest` if the value could alter the path, as `/` would, and the request (`document`) fails
-    validation.
+    If the value has unusual characters, such as `/`, the whole request (`document`) is validated first, so
+    that the caller gets the usual `InvalidRequest` for a bad field.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
@@ -363,7 +364,7 @@ def _read_extended(content: bytes, _model: type[Model]) -> Model:
 
 @cache
 def _receipts_and_leases_decoder() -> msgspec.json.Decoder[Any]:
-    """Return a single-pass decoder for a `submit_and_claim` response in which every submit succeeded."""
+    """Return a fast decoder for `submit_and_claim` responses that contain no errors."""
     fields = {"results": list[models.Receipt], "leases": list[models.Lease], "retry_after_seconds": int}
     return msgspec.json.Decoder(msgspec.defstruct("ReceiptsAndLeases", fields.items()))
 
@@ -380,10 +381,10 @@ def _read_submitted_and_claimed(content: bytes, _model: type[Model]) -> Model:
 
 
 def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
-    """Mark an enqueue response if a task already existed with a different input (`brief`).
+    """Add a warning to an enqueue response if the task already existed with a different input.
 
-    The service lists such tasks in the `OTHER_BRIEFS` header. Without that header, the response is returned
-    unchanged.
+    The service lists such tasks in the `OTHER_BRIEFS` header. If that header is present, the response is
+    converted to `EnqueuedElsewise` or `EnqueuedBatchElsewise`.
     """
     if not (indexes := headers.get(OTHER_BRIEFS)):
         return response

@@ -1,7 +1,7 @@
 """The `task://SOCKET` transport, through which a sandboxed command calls Tessera.
 
-A worker runs the command for a task and serves this Unix socket. The worker decides which calls the command
-may make about that task.
+When a worker runs a task's command in a sandbox, the worker listens on a Unix socket. The command sends its
+Tessera calls to that socket, and the worker decides which of them to allow.
 """
 
 from __future__ import annotations
@@ -54,9 +54,10 @@ class TaskTransport:
         return msgspec.json.decode(outcome.response, type=SURFACE[verb].answer)
 
     def as_key(self, secret: str) -> TaskTransport:
-        """Return this same transport, ignoring `secret`.
+        """Return this transport unchanged, because it does not use API keys.
 
-        API keys do not apply here, because the worker at the other end of the socket decides what is allowed.
+        Other transports switch to the key `secret`. Here, the worker that receives the calls decides what is
+        allowed.
         """
         return self
 

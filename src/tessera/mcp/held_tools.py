@@ -1,8 +1,8 @@
 """Restrict the MCP tools of an agent that is run by a worker.
 
-The worker claims the task and starts the agent. It keeps its own state in the task's checkpoint, and asks
-people to approve the agent's actions. The agent must therefore not write the checkpoint, or ask a question
-that looks like an approval request.
+The worker claims the task and starts the agent. The worker also saves its own state in the task's checkpoint,
+and asks people to approve the agent's actions. The agent must not interfere by overwriting the checkpoint or
+by imitating an approval request.
 """
 
 from __future__ import annotations
@@ -19,22 +19,22 @@ _QUESTION_FIELDS: Final = {"ask": ("question", "answer_schema"), "park": ("reaso
 
 
 def check(operation: str, fields: Mapping[str, Any]) -> None:
-    """Raise `Forbidden` if an agent's tool call does something reserved for its worker process.
+    """Raise `Forbidden` if an agent tries to save a checkpoint or to imitate an approval request.
 
-    Only the process that runs the agent may save the task's checkpoint (its resume state), or ask for
-    approval with a question that starts with "May the agent" or has `$comment` in its schema.
+    Both are reserved for the worker process that runs the agent. A question looks like an approval request if
+    it starts with "May the agent" or its schema contains `$comment`.
     """
     if operation == "heartbeat" and fields.get("checkpoint") is not None:
         raise Forbidden(
-            "you cannot save a checkpoint: the task's checkpoint belongs to its worker process, "
-            "which started you",
-            next="Save your state in a note.",
+            "agents cannot save a checkpoint here: the task's checkpoint belongs to its worker, "
+            "the process that runs the agent",
+            next="Save your state with the `note` tool instead.",
         )
     text, schema = question_in(operation, fields)
     if " ".join(text.split()).casefold().startswith(APPROVAL_PREFIX.casefold()):
         raise Forbidden(
             f"questions that start with {APPROVAL_PREFIX!r} are reserved for approvals",
-            next="Reword the question. If an action needs approval, attempt it, and a person is asked.",
+            next="Reword the question. Tessera asks a person automatically when an action needs approval.",
         )
     if isinstance(schema, dict) and "$comment" in schema:
         raise Forbidden(
@@ -44,18 +44,19 @@ def check(operation: str, fields: Mapping[str, Any]) -> None:
 
 
 def question_in(operation: str, fields: Mapping[str, Any]) -> tuple[str, Any]:
-    """Return the question text and answer schema from an `ask` or `park` tool call.
+    """Return the text and answer schema of the question that a tool call asks a person.
 
-    The text is empty for other operations.
+    Only the `ask` and `park` (wait for input) tools ask questions. For other tools, the text is empty.
     """
     text, schema = _QUESTION_FIELDS.get(operation, ("", ""))
     return str(fields.get(text, "")), fields.get(schema)
 
 
 def offered(tools: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return the MCP tools to offer an agent whose task a worker process has claimed for it.
+    """Filter the MCP tool list for an agent that is run by a worker process.
 
-    Tools such as `claim` and `submit` are left out, and the `checkpoint` argument is removed from the others.
+    The worker manages the task's lease, so tools such as `claim` and `submit` are left out. The `checkpoint`
+    argument is removed from the other tools.
     """
     for tool in tools:
         tool["inputSchema"].get("properties", {}).pop("checkpoint", None)

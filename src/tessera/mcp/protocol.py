@@ -156,7 +156,7 @@ def check_stateless(meta: Meta) -> None:
     if missing:
         raise Fault(INVALID_PARAMS, f"params._meta must have {' and '.join(missing)}")
     if not isinstance(meta.version, str):
-        raise Fault(INVALID_PARAMS, f"params._meta: {_VERSION} is not a string")
+        raise Fault(INVALID_PARAMS, f"params._meta: the value of {_VERSION} must be a string")
 
 
 class Server:

@@ -2,7 +2,8 @@
 
 To add a tool, add a row to `_ROWS`.
 
-Descriptions and schemas are minimal to save tokens, and results are not duplicated as text.
+To save tokens, descriptions and schemas are minimal. A structured result is sent without the text copy that
+MCP servers usually add.
 
 MCP clients truncate a long result: the LLM sees only the first few kilobytes, or only the start and the end.
 The `claim` tool's result therefore starts with the fields that later calls need. The LLM fetches large fields
@@ -156,7 +157,7 @@ class ShortTool(Tool, frozen=True):
         return super().ask(self.short.fill_in(arguments))
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
-        """Call the tool."""
+        """Run the tool's operation, and return a shortened result or error for the LLM."""
         try:
             response = await execute(self, arguments)
             if self.short.enrich is not None:
@@ -178,7 +179,7 @@ class StructuredOnlyTool(Tool, frozen=True):
     """A regular MCP tool that saves tokens by returning structured content without a text copy."""
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
-        """Call the tool."""
+        """Run the tool's operation, and return its response as structured content, or its error as text."""
         try:
             return tool_results.structured_only(self.encode(await execute(self, arguments)))
         except TesseraError as error:
@@ -227,9 +228,10 @@ def _compact_lease(lease: models.Lease) -> CompactLease:
 
 
 def _handover_parts(lease: models.Lease) -> dict[str, Any]:
-    """Return the lease's instructions, questions, notes and checkpoint, keyed by name. Omit empty parts.
+    """Collect what a new worker inherits with a task: instructions, questions, notes and checkpoint.
 
-    An answer that an older version of Tessera stored without its question appears with an empty question.
+    The parts are keyed by name, and empty parts are omitted. Questions include their answers. Older versions
+    of Tessera stored only the answer, so a question's text may be empty.
     """
     handover = lease.handover
     if not isinstance(handover, models.Handover):
@@ -451,13 +453,13 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
 
 @cache
 def _backlog() -> Tool:
-    """Return an unlisted tool that the `claim` tool calls to count a queue's unfinished tasks."""
+    """Return the internal tool that counts a queue's unfinished tasks. Agents do not see it."""
     return _tool(Row("backlog", "", {"name": ""}, models.Backlog, lambda response: response))
 
 
 @cache
 def _handover() -> Tool:
-    """Return an unlisted tool that the `heartbeat` tool calls to fetch a task's notes and answers."""
+    """Return the internal tool that fetches a task's notes and answers. Agents do not see it."""
     return _tool(Row("handover", "", {"task_id": ""}, models.Handover, lambda response: response))
 
 

@@ -131,10 +131,10 @@ def catalog(wide: bool) -> dict[str, Tool]:
 
 
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
-    """Build the tool for an operation. The request fields in `hidden` are left out.
+    """Build the MCP tool for an API operation, without the request fields in `hidden`.
 
-    The output schema omits response fields that are newer than the tool. Clients validate responses against a
-    cached copy of the schema, so the schema must not change.
+    Clients cache a tool's output schema, so it must stay the same across Tessera releases. Response fields
+    added in later releases (listed in `NEWER`) are therefore left out of it.
     """
     name = row.name
     response = Claimed if issubclass(row.ask, Claim) else row.answer

@@ -24,7 +24,8 @@ def structured_and_text(document: bytes) -> Result:
 def structured_only(document: bytes) -> Result:
     """Return a JSON document as an MCP tool result in structured form.
 
-    A text copy is added only if the document is nested too deeply for clients to parse.
+    Clients cannot parse very deep nesting. A deeply nested document is therefore truncated in the structured
+    form, and also sent in full as text.
     """
     return structured_and_text(document) if is_deep(document) else Result(None, Raw(document))
 

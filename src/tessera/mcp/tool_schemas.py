@@ -1,7 +1,7 @@
 """Build JSON Schemas for MCP tools. The schemas are kept small to save LLM tokens.
 
-Optional arguments are not declared nullable, although null is accepted. Output fields are declared nullable
-where null can occur. Schemas forbid additional properties, except for the output schemas in `short_tools`.
+Input schemas do not mention null, although an optional argument may be null. Output schemas do say which
+fields can be null.
 """
 
 from __future__ import annotations
@@ -40,9 +40,8 @@ def output_schema(model: type[Struct], hidden: frozenset[str] = frozenset()) -> 
 def shortened(schema: Schema, offered: Collection[str] | None = None, where: str = "") -> Schema:
     """Reduce a schema to names, types and descriptions, dropping constraints such as `maximum`.
 
-    For an input schema, pass the field names to keep as `offered`. The result then allows no other fields.
-    For an output schema, omit `offered`. The result then allows additional properties, so that fields can be
-    added later.
+    For an input schema, `offered` lists the fields to keep, and the result allows no others. For an output
+    schema, omit `offered`. The result then allows additional properties, so that fields can be added later.
     """
     short: Schema = {name: schema[name] for name in ("type", "description", "enum") if name in schema}
     if "enum" in schema:

@@ -45,7 +45,11 @@ def server(form: Form, *, held: bool = False) -> Server:
 async def call(
     form: Form, name: str, arguments: dict[str, Any], execute: Execute, *, held: bool = False
 ) -> Result:
-    """Call a tool by name. `execute` runs the tool's operation and raises `TesseraError` on failure."""
+    """Call the MCP tool `name` and return its result. Raise `Fault` if the tool is unknown.
+
+    `form` names the tool set, such as `core`. `execute` runs the tool's operation. Set `held` if a worker
+    manages the task for the agent, which disables tools such as `claim` and `submit`.
+    """
     tool = None if held and name in held_tools.HIDDEN_TOOLS else _tools(form).get(name)
     if tool is None:
         raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
@@ -68,7 +72,7 @@ def tool_list(form: Form) -> str:
 
 
 def list_file(form: Form) -> Path:
-    """Return the path of the generated JSON file that lists the tool set `form`, such as `core`."""
+    """Return the path of the generated JSON file that lists the tools of a tool set, such as `core`."""
     return Path(__file__).with_name(f"{form}.json")
 
 

@@ -30,7 +30,7 @@ QUOTA, FULL, LATE = "quota", "full", "late"  # reasons for rejecting a claim
 
 
 class Permit(Struct):
-    """Permission for one claim request, or a batch of them, to run against the database."""
+    """A slot under the service's concurrency limit, held while a claim or a batch of claims runs."""
 
     claims: int
     since_us: int  # time of admission
@@ -104,10 +104,10 @@ class AdmissionQueue:
             )
 
     def try_acquire(self, key_id: str | None, claims: int) -> Permit | None:
-        """Return a permit if `claims` claim requests can run without waiting, otherwise None.
+        """Take a slot under the concurrency limit without waiting. Return None if no slot is free.
 
-        The API key must also be within its rate limit. Only a request that gets a permit counts against that
-        limit.
+        `claims` is the size of the batch. None is also returned if the API key is over its rate limit. Only a
+        request that gets a slot counts against the rate limit.
         """
         now_us = self._now_us()
         if self._stopping or self.queued or self.running >= self._limit.limit(now_us):
@@ -117,7 +117,7 @@ class AdmissionQueue:
         return self._begin(claims, now_us)
 
     async def acquire(self, key_id: str | None, claims: int, *, parked: bool = False) -> Permit:
-        """Wait until the concurrency limit lets a batch of `claims` claim requests run.
+        """Wait until the concurrency limit has room for a batch of claims. `claims` is its size.
 
         Return a permit, which must be passed to `release` afterwards. Raise `RateLimited` if the wait times
         out or too many requests are waiting, and `Unavailable` if the service is stopping.
@@ -136,7 +136,7 @@ class AdmissionQueue:
     def request_permit(
         self, callback: Callback, key_id: str | None, claims: int, *, parked: bool = False
     ) -> QueueEntry | None:
-        """Request permission to run a batch of claims.
+        """Request a slot under the concurrency limit for a batch of claims.
 
         Returns the queue entry if the batch must wait, and None otherwise.
 
@@ -147,8 +147,8 @@ class AdmissionQueue:
             key_id: The API key that makes the claims.
             claims: The size of the batch. A batch larger than the concurrency limit is admitted as soon as
                 any capacity is free.
-            parked: True for a claim that is already long polling. It is exempt from the limit on
-                waiting requests, which already counts it.
+            parked: True for a claim that is already long polling. Such a claim is accepted even if the
+                queue is full.
         """
         now_us = self._now_us()
         if self._stopping:
@@ -164,8 +164,8 @@ class AdmissionQueue:
     def release(self, permit: Permit, *, leased: bool) -> int:
         """Release a permit, admit the next claims, and return how long the permit was held, in microseconds.
 
-        Set `leased` if the claim obtained a task. Only those claims always write to the database, so only
-        their durations are used to tune the concurrency limit.
+        Set `leased` if the claim obtained a task. Its duration is then used to tune the concurrency limit. A
+        claim that found nothing may not have written to disk, so its duration would mislead.
         """
         self.running -= permit.claims
         now_us = self._now_us()

@@ -8,8 +8,8 @@ already in progress, and the sync of its own commit.
   share each sync.
 - If claims take longer, they are delaying each other and other operations. The limit falls.
 
-As a result, the limit is high on a slow disk and low on a fast disk. A minimum target latency keeps commits
-well batched even on a very fast disk.
+A slow disk thus gets a higher limit than a fast one, because more claims can be processed during each sync. A
+minimum target latency keeps commits well batched even on a very fast disk.
 
 This module does no I/O: callers pass in times and latencies.
 
@@ -50,13 +50,13 @@ class AdmissionLimit:
         self._reset()
 
     def limit(self, now_us: int) -> int:
-        """Return the current maximum number of concurrent claims."""
+        """Return how many claim requests the service may currently process at the same time."""
         if self._has_samples and now_us - self._last_us > RESET_US:
             self._reset()
         return int(self._limit)
 
     def record(self, now_us: int, took_us: int, sync_us: float, crowded: bool) -> None:
-        """Record a successful claim's latency. Adjust the concurrency limit once there are enough samples.
+        """Record a successful claim's latency, which is used to tune how many claims may run at a time.
 
         `sync_us` is the recent duration of a disk sync, or 0 if unknown. `crowded` is True if other claims
         were waiting for their turn.
@@ -76,7 +76,7 @@ class AdmissionLimit:
             self._begin_window(now_us)
 
     def wait_seconds(self, claims: int) -> int:
-        """Estimate how long a backlog of `claims` requests takes to clear, from 1 to 30 seconds."""
+        """Estimate how many seconds (1 to 30) the backlog takes to clear. `claims` is its length."""
         rate = self._limit / self.took_us if self.took_us else 0.0  # by Little's law
         seconds = claims / rate / SECOND_US if rate else 1.0
         return min(RETRY_AFTER_SECONDS_MAX, max(1, ceil(seconds)))

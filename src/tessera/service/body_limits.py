@@ -1,7 +1,7 @@
 """A limit on the number of arrays and objects in a JSON body, checked before decoding.
 
-Decoding one array or object blocks the event loop for at least a microsecond, or several over MCP. Decoding
-one byte of text is a thousand times cheaper. A limit on bytes alone is therefore not enough. Decoding in a
+Decoding blocks the event loop, and one array or object takes about as long as a thousand bytes of text. Even
+a body within the size limit could therefore stall the service if it is full of tiny arrays. Decoding in a
 thread would not help, because it would still hold the GIL.
 """
 

@@ -24,9 +24,10 @@ FAST_SUBMITS_MAX: Final = 256
 
 
 class Chained(Struct, frozen=True):
-    """A `submit_and_claim` request that is ready to run, with the concurrency permit for its claim.
+    """A `submit_and_claim` request that is ready to run.
 
-    If no permit was granted, `permit` is None and `params` only submits results, without claiming new tasks.
+    `permit` is its slot under the service's limit on concurrent claims. If no slot was free, `permit` is None
+    and the request only submits results, without claiming new tasks.
     """
 
     params: SubmitAndClaim
@@ -48,7 +49,7 @@ class ChainedClaims:
 
     @property
     def is_busy(self) -> bool:
-        """True if so many task results are being stored that new requests must be throttled."""
+        """True if the running `submit_and_claim` requests hold so many results that new ones must wait."""
         return self._submits >= FAST_SUBMITS_MAX
 
     def begin(self, caller: Caller, params: SubmitAndClaim, *, disconnected: bool) -> Chained:
@@ -66,7 +67,7 @@ class ChainedClaims:
         return Chained(params, permit)
 
     def end(self, chained: Chained, outcome: Any) -> None:
-        """Mark a `submit_and_claim` request as finished, so that another claim can run.
+        """Finish a `submit_and_claim` request, freeing its slot under the limit on concurrent claims.
 
         `outcome` is the request's result, its error, or None.
         """

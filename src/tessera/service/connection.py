@@ -1,6 +1,6 @@
-"""Uvicorn's HTTP/1.1 protocol, extended with the fast path and with limits on misbehaving clients.
+"""Uvicorn's HTTP/1.1 protocol, extended for speed and for protection from misbehaving clients.
 
-The fast path serves small, frequent requests without ASGI. The limits cover slow or oversized headers,
+Small, frequent requests bypass ASGI (the "fast path"). Limits guard against slow or oversized headers,
 malformed requests, unbounded pipelining, clients that keep sending after an error, and clients that never
 read. This module overrides uvicorn internals, which is why the dependency has an upper bound.
 """
@@ -149,7 +149,11 @@ class Connection(HttpToolsProtocol):
         request_head.check_target_size(self.url)
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Record a header. Trailers are ignored, because proxies do not inspect them."""
+        """Record a request header.
+
+        Trailers (headers sent after the body) are ignored, because they could smuggle a header past a proxy's
+        checks.
+        """
         if self._in_head:
             super().on_header(name, value)
             if len(self.headers) > HEADERS_MAX:

@@ -18,12 +18,17 @@ class Edge:
         self._secret = secret.encode() if secret else None
 
     def check(self, request: Request) -> None:
-        """Raise `Forbidden` if the proxy's secret is configured and the request does not carry it."""
+        """Raise `Forbidden` if a request bypassed the reverse proxy in front of the service.
+
+        The proxy adds a shared secret to each request. If no secret is configured, every request passes.
+        """
         if self._secret is None:
             return
         given = request.headers.single(b"x-edge-auth") or b""
         if not hmac.compare_digest(given, self._secret):
-            raise Forbidden("this service only accepts requests through its edge proxy")
+            raise Forbidden(
+                "this service only accepts requests through its reverse proxy: use the proxy's URL"
+            )
 
     def address(self, request: Request) -> str:
         """Return the client's IP address.

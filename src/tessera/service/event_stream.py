@@ -54,7 +54,8 @@ class Stream:
     async def start(self, extra_headers: Pairs, first: Events) -> None:
         """Send the response headers and `first`, the first page of events.
 
-        The caller reads that page before any headers are sent, because reading it also verifies the API key.
+        The caller reads that page beforehand, so that an invalid API key can still be reported with an HTTP
+        error status.
         """
         headers = [STREAM, NO_STORE, NOSNIFF, *extra_headers]
         await self._send({"type": "http.response.start", "status": 200, "headers": headers})

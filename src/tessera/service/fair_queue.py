@@ -39,7 +39,7 @@ class FairQueue(Generic[T]):
         self._schedule(key)
 
     def next(self) -> T | None:
-        """Remove and return the next item, or None if the queue is empty."""
+        """Remove and return the item whose turn is next. Return None if the queue is empty."""
         if not self._order:
             self._charged.clear()
             return None
@@ -59,9 +59,10 @@ class FairQueue(Generic[T]):
         heappush(self._order, (self._charged[key], self._arrivals, key))
 
     def _prune(self) -> None:
-        """Free memory by dropping the usage totals of keys with nothing queued, if there are many.
+        """Free memory by forgetting the usage of idle keys, once there are many of them.
 
-        A key that is ahead of the others keeps its total, so that its next item still has to wait.
+        An idle key that has had more than its fair share is not forgotten, because its next item must still
+        wait for the other keys to catch up.
         """
         if len(self._charged) > 2 * len(self._queues) + 100:
             self._charged = {

@@ -124,9 +124,10 @@ class FastRequest(Request):
         self.verb = target.name
 
     def accept_body(self, body: bytes) -> bool:
-        """Parse the body. Return False if the request must be handed to ASGI after all.
+        """Parse the request body, and return True if the request is simple enough to bypass ASGI.
 
-        That is the case for an invalid body, a long-polling claim, and `submit_and_claim` under heavy load.
+        The regular ASGI code handles the rest: an invalid body, a long-polling claim, or `submit_and_claim`
+        under heavy load.
         """
         headers = self.headers
         try:

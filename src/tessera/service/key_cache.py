@@ -64,7 +64,7 @@ class KeyCache:
         self._callers.clear()
 
     def throttle(self, secret: str, address: str) -> None:
-        """Count a failed attempt, and raise `RateLimited` if there were too many."""
+        """Count a failed authentication attempt, and raise `RateLimited` if there were too many."""
         now = self._now_us()
         prefix = digest(secret[:_PREFIX_CHARS])
         for name in (f"address {address}", f"prefix {prefix}"):

@@ -222,10 +222,10 @@ class _ServiceRunner(Struct, frozen=True):
             requests.flush()
 
     async def _offer_sign_in(self, engine: AsyncEngine, url: str) -> None:
-        """Show a sign-in link for the web UI, or log the command that prints a link.
+        """Show the user how to sign in to the web UI.
 
-        The link is passed to `show_link`, if set. Only the command is logged if the service is behind a
-        reverse proxy or was started by an agent.
+        Normally, a sign-in link is passed to `show_link`. If that callback is unset, or the service is behind
+        a reverse proxy or was started by an agent, a log message suggests `tessera sign-in` instead.
         """
         if self.show_link is not None and not self.settings.edge_secret and not is_agents_process():
             with suppress(TesseraError):

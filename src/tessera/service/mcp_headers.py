@@ -40,9 +40,9 @@ def is_stateless(headers: Headers) -> bool:
 
 
 def check(message: Message, headers: Headers) -> None:
-    """Raise `Fault` for an unsupported revision, mismatched headers or a subscription request.
+    """Raise `Fault` if an MCP request's version is unsupported or its headers contradict its body.
 
-    Subscriptions are not supported because every response is a single document.
+    Subscription requests are rejected too, because this server does not stream responses.
     """
     if message.method == LISTEN and message.is_request:
         raise Fault(

@@ -22,9 +22,10 @@ def task_channel(task_id: str) -> str:
 
 
 class Notifier:
-    """A registry of listeners, keyed by channel name.
+    """Wakes long-polling requests when the data that they are waiting for changes.
 
-    There is one channel for the event log, one for all feeds together, and one for each task.
+    Each request listens on a named channel. There are channels for new events, for new feed items, and for
+    the completion of each task.
     """
 
     def __init__(self) -> None:

@@ -59,9 +59,10 @@ ALERTING: Final = (
 
 
 class Snapshot(Struct, frozen=True):
-    """The figures for one metrics scrape. `limit` is how many claim requests may run concurrently.
+    """A snapshot of the service's state, taken for one request to `/metrics`.
 
-    They are collected on the event loop, so that another thread can format them.
+    Taking a snapshot lets another thread format the metrics while the service keeps running. `limit` is how
+    many claim requests may run concurrently.
     """
 
     health: Health

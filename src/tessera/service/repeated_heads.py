@@ -44,9 +44,10 @@ _DECODING_ERRORS: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionEr
 
 
 class CachedHead:
-    """The request line and headers of an earlier valid request, kept as a template for later requests.
+    """The request line and headers of a valid request, cached to recognize similar requests quickly.
 
-    The template has gaps for values that change, such as `Content-Length`.
+    A later request matches if it differs only in values that are expected to change, such as
+    `Content-Length`.
     """
 
     __slots__ = (
@@ -179,10 +180,10 @@ class RepeatedHeads:
 
 
 def _expected_repeats(params: Model) -> int:
-    """Return how many field names may repeat in a JSON body without being duplicate keys.
+    """Return how many repeated field names a valid JSON body for `params` is expected to contain.
 
-    Normally none may. A `submit_and_claim` body lists several results, and each can have an
-    `idempotency_key`.
+    This is 0 except for `submit_and_claim`, where each nested result can have its own `idempotency_key`. Any
+    further repeat may be a duplicate key.
     """
     if not isinstance(params, SubmitAndClaim):
         return 0

@@ -165,7 +165,7 @@ class BodyReader:
     def check_budget(self, size: int) -> None:
         """Raise `Unavailable` if buffering `size` more bytes would exceed the memory budget."""
         if self._held + size > BODIES_BYTES_MAX:
-            raise Unavailable("the service is transferring too much data; try again shortly", definite=True)
+            raise Unavailable("the service is busy with other transfers; try again shortly", definite=True)
 
     @contextmanager
     def holding(self, size: int) -> Iterator[None]:
@@ -237,7 +237,7 @@ def params_from_url(row: Row, path_params: dict[str, str], fields: dict[str, str
     if row.header is None:
         return models.convert({**path_params, **fields}, row.ask)
     if row.header in fields:
-        raise InvalidRequest(f"{row.header}: send this as an HTTP header")
+        raise InvalidRequest(f"{row.header}: send this as an HTTP header, not in the query string")
     value = headers.single(row.header.replace("_", "-").encode())
     from_header = {} if value is None else {row.header: value.decode("latin-1")}
     return models.convert({**path_params, **fields, **from_header}, row.ask)

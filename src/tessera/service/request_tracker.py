@@ -1,7 +1,4 @@
-"""Steps that every request goes through: request ids, common headers, errors and logging.
-
-They are used both for ASGI requests and on the fast path, which bypasses ASGI.
-"""
+"""Bookkeeping for every HTTP request: request ids, common headers, error responses and logging."""
 
 from __future__ import annotations
 
@@ -76,8 +73,8 @@ class RequestTracker:
     def has_only_standard_headers(self) -> bool:
         """True if `X-Request-Id` and `Date` are the only headers that must be added to a response.
 
-        This is the case when CORS is off and the service is not stopping. Use this property only after
-        reading the whole request body, because an unread body requires `Connection: close`.
+        This is the case when CORS is off and the service is not stopping. The property assumes that the
+        request body was read in full. Otherwise, the response also needs `Connection: close`.
         """
         return not (self.stopping or self._cors.is_on)
 

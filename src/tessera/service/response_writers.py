@@ -26,8 +26,9 @@ class WritableConnection(Protocol):
 class AsgiWriter:
     """Writes the response to a request that goes through ASGI.
 
-    Writing the whole response in one call costs a third as much as sending two ASGI messages. Uvicorn's own
-    writes also pass through this object, so that `close` can delay closing the connection.
+    Writing the whole response in one call costs a third as much as sending two ASGI messages. This object
+    also stands in for uvicorn's transport, so that a connection is not reset before the client has read the
+    response.
     """
 
     __slots__ = ("_connection", "_cycle", "write")

@@ -21,7 +21,8 @@ BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # large requests, so few 
 class Target(Struct, frozen=True):
     """An operation that a route can run, with its name and URL path template.
 
-    Create only one per operation: the storage engine batches calls that have the same `run` object.
+    Reuse one `Target` per operation. Each has its own `run` wrapper, and the storage engine can batch calls
+    only if they share that wrapper.
     """
 
     row: Row

@@ -132,7 +132,7 @@ class LongPolling:
     async def submit_and_claim(
         self, target: Target, caller: Caller, params: SubmitAndClaim, is_disconnected: Callable[[], bool]
     ) -> Any:
-        """Submit the results in a `submit_and_claim` request, then claim new tasks if there is capacity."""
+        """Submit a worker's results, then claim its next tasks unless the service is too busy."""
         chained, result = self.chained.begin(caller, params, disconnected=is_disconnected()), None
         try:
             result = await self._engine.submit(target.run, caller, chained.params)
@@ -150,11 +150,11 @@ class LongPolling:
         params: ClaimNext | ClaimTask,
         is_disconnected: Callable[[], bool],
     ) -> Any:
-        """Run a `claim_next` or `claim_task` request, whose winner is decided by a verifiable log.
+        """Run a `claim_next` or `claim_task` request.
 
-        Writing to that log can take seconds, so these requests have their own concurrency limit and do not
-        delay ordinary claims. The lease is kept if the client disconnects, because the client will retry with
-        the same idempotency key.
+        These claims are written to a public, ordered log, which decides who gets a contested task. That can
+        take seconds, so they have their own concurrency limit and do not delay ordinary claims. The lease is
+        kept if the client disconnects, because the client will retry with the same idempotency key.
         """
         if self._stopping:
             raise Unavailable("the service is stopping; try again shortly", definite=True)
@@ -186,7 +186,10 @@ class LongPolling:
     async def _attempt_claim(
         self, target: Target, is_disconnected: Callable[[], bool], parked: bool, caller: Caller, params: Claim
     ) -> Any:
-        """Wait until the service has capacity for the claim, then attempt it once."""
+        """Try once to claim a task, after waiting for a turn under the service's concurrency limit.
+
+        `parked` is True if the request is already long polling.
+        """
         permit = await self.admission.acquire(
             caller.key_id, params.limit if isinstance(params, ClaimBatch) else 1, parked=parked
         )

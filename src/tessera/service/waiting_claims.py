@@ -72,8 +72,9 @@ class WaitingClaims:
     async def wait(self, caller: Caller, params: Claim, mark: int) -> Any:
         """Wait for a lease, or return an empty result after `params.wait_seconds`.
 
-        Pass the value that `self.mark` returned before the first claim attempt. If this coroutine is
-        cancelled, any lease that it has just acquired is released.
+        `mark` is the notification count that `self.mark` returned before the first claim attempt. It reveals
+        whether a task may have become ready since then. If this coroutine is cancelled, any lease that it has
+        just acquired is released.
         """
         loop = asyncio.get_running_loop()
         waiter = Waiter(caller, params, loop.create_future())
@@ -93,7 +94,7 @@ class WaitingClaims:
             self._leave(group, waiter)
 
     def on_commit(self, news: CommitSummary) -> None:
-        """React to a commit by retrying the waiting claims that it may affect."""
+        """After a database commit, retry the waiting claim requests that may now find a task."""
         if news.may_revoke_keys:
             self._broadcasts += 1
             self._offer_all(len(self._groups))
@@ -145,10 +146,10 @@ class WaitingClaims:
             self._offer(group)
 
     def _offer(self, group: Group) -> None:
-        """Let the first idle request in `group` try to claim a task.
+        """Retry one waiting claim request from `group`, a set of requests that accept the same tasks.
 
-        If the group is busy with other attempts, do this when one of them ends, because they may have started
-        too early to see the new task.
+        If no further attempt can start now, the retry is postponed until a running attempt ends. It is not
+        dropped, because the running attempts may have started before the new task arrived.
         """
         if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):

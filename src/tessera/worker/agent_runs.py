@@ -81,8 +81,8 @@ def record_job(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None
 def register(store: Tessera, lease: Lease, run: AgentRun) -> str:
     """Create the record that tracks an agent run's usage and cost, and return the record's id.
 
-    The id is the agent's session id. If that id is already taken, as for a resumed session, a suffix is
-    added.
+    The record is named after the agent's session. A resumed session already has a record, so its new record
+    gets a suffix.
     """
     job_id = run.session
     try:

@@ -116,7 +116,7 @@ class Attempt:
             self._ended = self._loop.create_future()
 
     async def _call(self, handler: Handler, on_loop: bool) -> None:
-        """Run the handler until it ends, unless the attempt is already over or the worker is stopping."""
+        """Run the handler. Skip it if the attempt has already ended or the worker is stopping."""
         if not (self._ended.done() or self._context.stopping or self._context.lost):
             self._start(handler, on_loop)
             await self._until_ended()
@@ -154,7 +154,7 @@ class Attempt:
             self._ended.set_exception(failure)
 
     async def _until_ended(self) -> None:
-        """Wait for the handler, and for its cleanup if it is a cancelled coroutine."""
+        """Wait until the handler has ended. A cancelled `async` handler gets to finish its cleanup."""
         try:
             await self._ended
         except BaseException:  # `_outcome` reads the handler's exception
@@ -230,9 +230,10 @@ class Attempt:
                 return self._submit_success(output)
 
     async def _transition(self, request: Any, word: str, release: Release | None = None) -> Report:
-        """Run the store call that splits, parks or releases the task, and return a report.
+        """Await `request`, a store call that ends the lease without a result, and return a report.
 
-        If the store rejects the call, the attempt is submitted as a failure.
+        `word` is the outcome to report: "split", "parked" (waiting for input) or "released". If the store
+        rejects the call, the attempt is submitted as a failure.
         """
         try:
             await request
@@ -282,9 +283,10 @@ class Attempt:
 
     @staticmethod
     def _hash(receipt: Receipt, output: Any) -> str:
-        """Compute the receipt hash for `output`.
+        """Compute the hash that `receipt` should have if the store recorded `output`.
 
-        If it differs from `receipt.sha256`, a different result was submitted earlier under the same lease.
+        A repeated submit returns the first submit's receipt, so a mismatch means that the store kept an
+        earlier, different result.
         """
         text = canonical(encode_with_models(output), "output", OUTPUT_BYTES_MAX)
         return receipt_hash(receipt.task_id, receipt.fencing_token, True, text, None)

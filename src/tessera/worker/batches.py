@@ -1,4 +1,4 @@
-"""Batch the heartbeats and submits that a worker's running tasks make at the same time.
+"""Combine a worker's simultaneous `heartbeat` or `submit` calls into batch requests.
 
 Each caller makes one request and gets its own response or error, as if it had called the store directly. If
 the store rejects a whole batch, each request in it is resent separately.
@@ -40,8 +40,8 @@ UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an
 class Entry(Struct, frozen=True, gc=False):
     """One encoded request that is waiting to be batched, and the future that receives its response.
 
-    `slot` is set only when the request submits a successful result. The batch can then claim a new task to
-    run in the finished task's place.
+    For a successful result, `slot` is the finished task's place under the worker's concurrency limit. The
+    batch can claim a new task to fill that place. For other requests, `slot` is None.
     """
 
     request: Raw
@@ -164,7 +164,7 @@ class Batcher(ABC):
 
 
 class HeartbeatBatcher(Batcher):
-    """Sends heartbeats together, or one by one to a service without `heartbeat_batch`."""
+    """Sends heartbeats in batches. Falls back to single heartbeats if the service is too old."""
 
     def __init__(self, store: AsyncTessera) -> None:
         super().__init__(store, "heartbeat")
@@ -182,7 +182,7 @@ class HeartbeatBatcher(Batcher):
 
 
 class Refill(Struct, frozen=True):
-    """A claim for the worker's next tasks, sent along with the results of its previous tasks."""
+    """A request for the worker's next tasks, sent along with the results of its previous tasks."""
 
     fields: Mapping[str, Any]
     answered: Callable[[list[Lease]], None]

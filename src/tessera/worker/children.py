@@ -15,9 +15,10 @@ from tessera.worker.outcomes import Failed
 
 
 class NoChildren(list[Outcome]):
-    """The value of `lease.children` after a handler has split its task into zero children.
+    """An empty `lease.children` list that is nevertheless truthy.
 
-    The list is empty but truthy, so that a handler that tests `if not lease.children` does not split again.
+    It is used after a handler returns `Split([])`, for example because its input had no items. A handler that
+    tests `if not lease.children` would otherwise split again forever.
     """
 
     def __bool__(self) -> bool:
@@ -25,7 +26,7 @@ class NoChildren(list[Outcome]):
 
 
 def may_lack_outputs(lease: Lease) -> bool:
-    """Return True if some outputs may be missing from `lease.children` because of a size limit."""
+    """Return True if the store may have omitted some child tasks' outputs to keep the lease small."""
     if not any(child.output is None and child.state == "done" for child in lease.children):
         return False
     return len(msgspec.json.encode([child.output for child in lease.children])) > LEASE_OUTPUTS_BYTES_MAX / 2

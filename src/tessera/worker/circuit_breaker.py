@@ -14,9 +14,8 @@ PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again,
 class CircuitBreaker:
     """Stops a misconfigured worker before it fails every task in the queue.
 
-    It counts setup failures: those that point to the worker instead of the task, such as a missing program.
-    The breaker opens after 3 similar setup failures, or after 10 in a row if the worker's command has ever
-    succeeded.
+    It counts setup failures: those caused by the worker's environment, such as a missing program. It stops
+    the worker after 3 similar failures. Once any task has succeeded, the threshold rises to 10 in a row.
     """
 
     def __init__(self) -> None:
@@ -28,7 +27,8 @@ class CircuitBreaker:
     def spares_tasks(self) -> bool:
         """True if a setup failure, such as a missing program, should not count against the task.
 
-        That is the case until the worker's first success, and again once the breaker has opened.
+        The worker gets the blame if it has never completed a task, or if it has failed so often that it must
+        stop.
         """
         return not self._has_succeeded or self.is_open
 
@@ -66,16 +66,17 @@ class CircuitBreaker:
 
 
 class ImmediateBreaker(CircuitBreaker):
-    """A circuit breaker that opens on the first setup failure, such as a missing program.
+    """A circuit breaker that stops the worker as soon as its command turns out to be unable to run.
 
-    After the worker's command has succeeded once, the usual, higher threshold applies.
+    Once any task has succeeded, the worker stops only after 10 such failures in a row.
     """
 
     @property
     def is_open(self) -> bool:
         """True if the worker must stop because its command cannot run.
 
-        One such failure is enough until the command first succeeds. After that, it takes ten in a row.
+        If no task has succeeded yet, the worker stops the first time that this happens. Otherwise, it stops
+        after 10 times in a row.
         """
         return super().is_open or (self._failures > 0 and not self._has_succeeded)
 

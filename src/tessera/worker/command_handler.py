@@ -58,8 +58,7 @@ class CommandHandler:
             env: Extra environment variables for the command.
             text: Return stdout as a string instead of parsing it as JSON.
             truncate: With `text`, keep only the end of a long stdout instead of failing the task.
-            breaker: Lets a task be released instead of failed if the worker is misconfigured, and stops the
-                worker if that keeps happening.
+            breaker: Detects a misconfigured worker and stops it before it fails every task.
             warn: Receives messages for the user.
             redact: Removes secrets from errors.
         """
@@ -180,8 +179,8 @@ def run_worker(worker: Worker, *, once: bool, drain: bool) -> None:
     """Run a worker as the main job of this process.
 
     Temporary directories left by killed workers are removed first. On SIGUSR1, the worker finishes its
-    running tasks and exits. Raises `TesseraError` if a handler reports that this worker cannot process any
-    task.
+    running tasks and exits. Raises `TesseraError` if a handler reports that the worker is unusable, for
+    example because a program is missing.
     """
     sweep(SCRATCH_PREFIX)
     with ExitStack() as stack:
@@ -226,10 +225,10 @@ def _is_live(store: Tessera, lease: Lease) -> bool:
 
 
 def how_holder_ended(store: Tessera, lease: Lease) -> str:
-    """Return the outcome to report when a command, instead of its worker, ended the lease.
+    """Work out how a task's command ended its own lease, for the worker's report.
 
-    The outcome is "parked" if the task now waits for input, and "split" if it waits for child tasks. In all
-    other cases it is the generic "handed back".
+    Returns "parked" if the task now waits for input, and "split" if it waits for child tasks. In all other
+    cases, returns the generic "handed back".
     """
     with suppress(TesseraError):
         task = store.task(lease.task_id)
@@ -243,7 +242,8 @@ def how_holder_ended(store: Tessera, lease: Lease) -> str:
 def cannot_run(program: str, error: OSError) -> TesseraError:
     """Return the error for a command that failed to start.
 
-    If `error` is about the program's own file, the message names the program and may add a hint.
+    If `program` itself is missing or not executable, the message names it and may add a hint. Other causes
+    get a generic message.
     """
     if error.filename != program:
         return TesseraError(f"cannot run the command: {error}")

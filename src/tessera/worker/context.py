@@ -215,16 +215,16 @@ class Context:
         self.check()
 
     async def told(self) -> None:
-        """Wait until the handler is told to stop. For use in `async` handlers.
+        """Wait until the lease is lost or the worker starts shutting down.
 
-        That happens when the lease is lost or the worker starts shutting down.
+        An `async` handler can await this to learn when it should stop.
         """
         with self._waiting(asyncio.Event()) as interrupted:
             await interrupted.wait()
 
     @contextmanager
     def _waiting(self, event: AnyEvent) -> Iterator[AnyEvent]:
-        """Return a context manager during which a lost lease or a worker shutdown sets `event`."""
+        """Set `event` if the lease is lost or the worker starts shutting down during the `with` block."""
         self._waiters.append(event)  # before the check, because the event loop may interrupt in between
         try:
             if self._lost or self._stopping:

@@ -10,8 +10,8 @@ from tessera.core.limits import CLAIMS_PER_BATCH_MAX
 class Slots:
     """A count of free concurrency slots. Each running task occupies one slot.
 
-    Only one claim loop takes free slots, so a slot cannot be taken while that loop waits for a claim's
-    response.
+    Only one coroutine claims tasks for the free slots. It therefore need not reserve them while it waits for
+    a claim's response.
     """
 
     def __init__(self, size: int) -> None:
@@ -39,7 +39,10 @@ class Slots:
         self._appetite = min(2 * self._appetite, CLAIMS_PER_BATCH_MAX) if count >= asked else 1
 
     def give_back(self, count: int, *, found_nothing: bool = False) -> None:
-        """Mark `count` slots as free. Set `found_nothing` if a claim has just found no tasks for them."""
+        """Free up capacity for the worker to run `count` more tasks.
+
+        Set `found_nothing` if a claim just returned too few tasks. The next claim then asks for only one.
+        """
         if count:
             self.free += count
             self._appetite = 1 if found_nothing else self._appetite
@@ -63,15 +66,18 @@ class Slot:
         return self._slots is not None and self._slots.free > 0
 
     def pass_on(self) -> bool:
-        """Detach this slot from its finished task, so that the caller can claim a new task for it.
+        """Reserve a finished task's concurrency slot for the worker's next task. Return True on success.
 
-        Returns False if the slot was already freed or passed on.
+        Returns False if the slot was already freed or reserved.
         """
         slots, self._slots = self._slots, None
         return slots is not None
 
     def free(self) -> None:
-        """Mark the slot as free, unless it has already been reserved for the worker's next task."""
+        """Free this concurrency slot, so that the worker can run another task.
+
+        Does nothing if the slot was already freed or reserved with `pass_on`.
+        """
         slots, self._slots = self._slots, None
         if slots is not None:
             slots.give_back(1)

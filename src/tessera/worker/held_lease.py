@@ -50,10 +50,10 @@ class LeaseStatus(Enum):
 
 
 class Link(Struct, frozen=True):
-    """The store connection, request batchers and timers that all of a worker's leases share.
+    """What all of a worker's leases share: the store connection, batching, a clock and a timer.
 
-    `on_submit_delayed` is called if the store is slow to accept a result. Its arguments are the lease and the
-    total number of seconds for which the submit will be retried.
+    `on_submit_delayed` is called if the store is slow to accept a result. It receives the lease, and the
+    total number of seconds for which the worker will keep trying.
     """
 
     store: AsyncTessera
@@ -69,14 +69,14 @@ class HeldLease:
     """A lease held by this worker.
 
     The store decides whether the lease is still valid. While the store is unavailable, the worker estimates
-    the expiry with its own clock. At worst, it gives up too early and the task is retried.
+    the expiry with its own clock. At worst, the worker abandons the task too early, and the task is retried.
     """
 
     def __init__(self, link: Link, lease: models.Lease, slot: Slot | None = None) -> None:
         """Track a newly claimed lease.
 
-        `slot` is the concurrency slot that the task occupies in this worker. After a success, the slot can go
-        straight to the next task.
+        `slot` is the task's place under the worker's concurrency limit. Submitting a successful result can
+        claim a new task for that place.
         """
         self.lease = lease
         self.link = link
@@ -132,10 +132,9 @@ class HeldLease:
         self._made_progress = True
 
     def may_have_changed(self, fencing_token: int) -> bool:
-        """Return True if `fencing_token` may be outdated only because this worker renewed the lease.
+        """Return True if this worker has just replaced `fencing_token` by renewing, or is doing so now.
 
-        Renewing issues a new token, so a `StaleLease` error for the old token does not prove that the lease
-        is lost.
+        In that case, a `StaleLease` error for the old token does not mean that the lease is lost.
         """
         return fencing_token in (self._renewing_token, self.lease.fencing_token - 1)
 
@@ -151,9 +150,9 @@ class HeldLease:
     async def heartbeat(self) -> tuple[LeaseStatus, float]:
         """Send a heartbeat. Return the lease's status and the seconds until the next heartbeat is due.
 
-        An ordinary heartbeat cannot extend a lease past `hard_expires_at`. If that time is near and the work
-        is still active, this also requests a renewal: a new lease with a new fencing token. The request times
-        out once the lease has certainly expired.
+        Heartbeats can extend a lease only up to a maximum duration. Near that limit, if the handler is still
+        active, the heartbeat also asks for a new lease with a new fencing token. The wait for a response ends
+        once the lease has certainly expired.
         """
         progress, self._unsent_progress = self._unsent_progress, {}
         self._has_progress = False
@@ -204,11 +203,10 @@ class HeldLease:
                 self.when_renewed(self.lease)
 
     async def _needs_renewal(self) -> bool:
-        """Return True if the lease will soon hit its time limit and should be swapped for a new one.
+        """Return True if the lease is near its maximum duration and the handler is still active.
 
-        That requires a sign of life during the current lease, such as a progress report, a checkpoint or
-        command output. Otherwise the handler may be hung, so the lease is left to expire and the task is
-        retried.
+        Activity means a progress report, a checkpoint or command output during the current lease. A silent
+        handler may be hung, so its lease is left to expire and the task is retried.
         """
         hard_left_us = self._clock.local_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()
         if hard_left_us > self.lease.heartbeat_seconds * SECOND_US:
@@ -251,8 +249,8 @@ class HeldLease:
     async def _send_failure(self, request: dict[str, Any], retry: bool) -> models.Receipt:
         """Submit a failed result.
 
-        The request does not also claim the next task, as it would for a success, because the worker's
-        listener may want to stop the worker after a failure.
+        Unlike a success, a failure does not claim the next task in the same request. The application may want
+        to stop the worker first.
         """
         if not retry:
             # Not in a batch: an older service rejects the field. The failure must be recorded all the same.
@@ -333,8 +331,8 @@ class HeldLease:
     async def was_handed_back(self) -> bool:
         """Return True if the handler ended the lease itself, for example by submitting a result.
 
-        Splitting, parking or releasing the task also counts. Those leave no result to look for, so they are
-        assumed if the lease has ended although the task was not cancelled and has no new failure.
+        Splitting the task, making it wait for input or releasing it also counts. These store no result, so
+        they are inferred: the lease is over, but the task has neither failed nor been cancelled.
         """
         lease = self.lease
         try:
@@ -348,7 +346,7 @@ class HeldLease:
         return lease.fencing_token in tokens or (uncounted and not is_live)
 
     def limit_wait(self, seconds: float, *, results: bool) -> None:
-        """Shorten the timeout for releasing the task to `seconds`, because the worker is shutting down.
+        """Allow at most `seconds` for releasing the task, because the worker is shutting down.
 
         With `results`, also shorten the timeout for submitting a result. A result that is not submitted in
         time is lost.
@@ -382,9 +380,9 @@ class HeldLease:
             self._retry_timeout = None
 
     def _check_delay(self) -> None:
-        """Check on the pending request that ends the lease, such as a submit. Runs on a timer.
+        """Enforce the deadline of the request that is ending the lease. Called periodically by a timer.
 
-        Warns once if a submit is slow, and cancels the request when its deadline has passed.
+        Cancels the request when its time is up. Also warns once if the store is slow to accept a result.
         """
         assert self._retry_timeout is not None
         loop = asyncio.get_running_loop()

@@ -14,8 +14,8 @@ class Split(Struct, frozen=True):
     The task waits until every child has ended. Its handler then runs again, with the children's outputs in
     `lease.children`.
 
-    Splitting into no children runs the handler again immediately. `lease.children` is then empty but truthy,
-    so the example below also works for zero pages.
+    If `children` is empty, the handler runs again immediately. `lease.children` is then a special empty list
+    that tests as true, so that `if not lease.children` does not cause a second split.
 
     Attributes:
         children: Up to 10,000 dicts, each with a `brief` (the child's input). See `Tessera.split` for the
@@ -90,8 +90,8 @@ class Failed(Exception):
 
     Attributes:
         retry: If False, the task fails permanently (becomes dead). Use this for errors that another attempt
-            cannot fix. If the task was split and some of its child tasks failed or were cancelled,
-            requeuing it later also requeues those children.
+            cannot fix. The task can still be requeued by hand, which also requeues any of its child
+            tasks that failed or were cancelled.
     """
 
     retry = True  # for subclasses that do not call `__init__`

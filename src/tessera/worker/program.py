@@ -51,7 +51,7 @@ def start_here(
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The result to submit for a command that has exited."""
+    """The task result derived from a command's exit code and output: a success or a failure."""
 
     ok: bool
     output: Any = None

@@ -1,4 +1,4 @@
-"""Reports on finished attempts, and the listeners that receive them."""
+"""The `Report` that describes how an attempt at a task ended, and the listeners that receive it."""
 
 from __future__ import annotations
 
@@ -83,7 +83,11 @@ class Log:
         announce(line)
 
     def settled(self, report: Report) -> None:
-        """Log each attempt. A failure or a lost lease is a warning, followed by any traceback."""
+        """Log how an attempt ended.
+
+        Failures and lost leases are logged as warnings, with any traceback. Other outcomes are logged at INFO
+        level.
+        """
         good = report.word not in (FAILED, LOST)
         if good and not log.isEnabledFor(logging.INFO):
             return

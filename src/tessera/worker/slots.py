@@ -61,8 +61,8 @@ class WorkerRun:
     The worker has a fixed number of slots, each of which runs one task at a time. Normally, one claim loop
     (the dispatcher) fills all slots, and the request that submits a result also claims the slot's next task.
 
-    If `may_claim` is given, it is awaited before each claim and can delay the claim. Each slot then has its
-    own claim loop. An unexpected error stops the whole run and is re-raised.
+    With a `may_claim` callback, each slot has its own claim loop instead, and awaits the callback before each
+    claim. An unexpected error stops the whole run and is re-raised.
     """
 
     def __init__(
@@ -175,8 +175,8 @@ class WorkerRun:
     async def _dispatch(self, slots: Slots) -> None:
         """Claim tasks whenever some of `slots` are free.
 
-        Claims reuse one idempotency key until one of them returns leases. If a response is lost, the next
-        claim thus recovers its leases.
+        The idempotency key changes only after leases have been received. If a response is lost, the next
+        claim therefore repeats the key and recovers the leases.
         """
         key = self._runtime.new_id("work:")
         while not self._stopping.is_set():
@@ -202,7 +202,10 @@ class WorkerRun:
                 await self._idle(slots, response)
 
     async def _idle(self, slots: Slots, seconds: float) -> None:
-        """Pause for at most `seconds` before the next claim. On a local store, wake up for a new task."""
+        """Sleep for up to `seconds` before the next claim.
+
+        The sleep ends early if a slot is freed, or if a local store signals a new task.
+        """
         if self._may_claim is not None or self._waits:
             await _wait(slots.changed, seconds)
             return
@@ -231,9 +234,10 @@ class WorkerRun:
                 self._clock.observe(sent_us, health.time, self._runtime.elapsed_us())
 
     async def _next(self, slots: Slots, key: str) -> list[Lease] | float | None:
-        """Try to claim tasks for the free slots.
+        """Try to claim as many tasks as the worker has room for.
 
-        Return the leases, or the seconds to wait before trying again, or None if the dispatcher should exit.
+        Returns the leases, or the seconds to wait before trying again. Returns None if the worker should stop
+        claiming.
         """
         queues = self._settings.queues
         if self._may_claim is not None:
@@ -312,8 +316,8 @@ class WorkerRun:
     async def _repeat_claim(self, key: str, limit: int, answered: Callable[[list[Lease]], None]) -> None:
         """Claim up to `limit` tasks and pass their leases to `answered`, retrying temporary errors.
 
-        This is the fallback for a claim that could not be completed as part of a submit request. Reusing that
-        claim's idempotency `key` recovers any leases whose response was lost.
+        Normally, the request that submits a result also claims the next task. This method is the fallback for
+        when that fails. Reusing the idempotency `key` recovers any leases whose response was lost.
         """
         while not self._stopping.is_set():
             claim = self._claim(self._settings.queues, key, 0, limit)
@@ -350,8 +354,8 @@ class WorkerRun:
     async def _release_orphans(self, key: str) -> None:
         """Release the leases that a cancelled or unanswered claim may have obtained.
 
-        Repeating the claim with the same idempotency `key` returns those leases. The repeat accepts no task
-        kinds, so it cannot lease anything new.
+        Sending the claim again with the same idempotency `key` returns those leases. It is sent with
+        `kinds=[]`, which matches no task, so that it cannot lease anything new.
         """
         with suppress(TesseraError, TimeoutError):
             async with asyncio.timeout(ORPHAN_SECONDS):
@@ -402,8 +406,8 @@ class WorkerRun:
     async def _claim_beside_poll(self, slot: Slot) -> None:
         """Claim a task for a newly freed `slot` now, instead of waiting for the worker's long poll.
 
-        The task that just ended may have held back other tasks through a concurrency limit. The long poll
-        would notice that they can start only after a delay.
+        When a task ends, tasks that were held back by a concurrency limit may be able to start. The long poll
+        would be slow to notice them.
         """
         self._vacated.append(slot)
         await asyncio.sleep(0)  # the other attempts of a batch share the claim

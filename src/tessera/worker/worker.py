@@ -152,8 +152,9 @@ class Worker:
     def ask_before_claims(self, seconds_to_wait: MayClaim) -> None:
         """Set a callback that is awaited before each claim and can delay or restrict the claim.
 
-        The worker then claims tasks one at a time instead of in batches. The listener receives a task's
-        report before the callback is asked about the task that takes its place.
+        The worker then claims tasks one at a time instead of in batches. When a task ends, the worker's
+        `listener` is notified before the callback runs again, so the callback can take that outcome into
+        account.
 
         Args:
             seconds_to_wait: An async function without arguments. If it returns 0, the claim proceeds. If it

@@ -55,8 +55,7 @@ class Admin(Handlers):
     async def requeue(self, request: PageRequest) -> Response:
         """Requeue a dead or cancelled task.
 
-        If the form asks for it, also requeue the downstream tasks that failed because this task gave no
-        result.
+        The form has an option to also requeue the tasks that failed as a consequence.
         """
         task_id, downstream = request.task_id(), bool(request.form_value("downstream"))
         task: models.TaskView = await self._actions.read(request, "task", models.AskTask(task_id=task_id))

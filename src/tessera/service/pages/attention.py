@@ -46,7 +46,10 @@ class StalledQueue(Struct, frozen=True):
 
 
 class Attention(Struct, frozen=True):
-    """Everything that needs attention, limited to what one API key may see."""
+    """The problems that the web UI highlights, such as dead tasks, open questions and stalled queues.
+
+    It includes only what the signed-in user's API key may see.
+    """
 
     failures: list[models.FailureGroup]
     more_failures: bool
@@ -88,7 +91,7 @@ class AttentionCache:
         self._cache: dict[str | None, tuple[int, str, Attention]] = {}
 
     def invalidate(self, request: PageRequest) -> None:
-        """Drop the cached summary for the user's API key. Call this after the user changes something."""
+        """Forget the user's cached summary of what needs attention. Call this after the user acts."""
         self._cache.pop(request.caller.key_id, None)
 
     async def page(
@@ -132,9 +135,9 @@ class AttentionCache:
         return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
 
     async def open_questions(self, request: PageRequest, queue: str | None) -> list[models.Question]:
-        """Return the open questions from running tasks that the signed-in user may answer.
+        """Return the unanswered questions of running tasks.
 
-        Questions from tasks that have stopped to wait for the answer are left out.
+        Only questions that the signed-in user may answer are included.
         """
         params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
         found: models.Questions = await self._actions.read(request, "questions", params)

@@ -67,7 +67,10 @@ class Changes:
         self._last = 0
 
     def find(self, request: PageRequest, number: str | None) -> Progress | None:
-        """Return the progress of bulk change `number`, or None unless this user's API key started it."""
+        """Return the progress of bulk change `number`.
+
+        Returns None if the change is unknown or was started with another API key.
+        """
         found = (
             self._progress.get(int(number)) if number and number.isdecimal() and len(number) < 10 else None
         )

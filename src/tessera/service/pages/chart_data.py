@@ -1,7 +1,7 @@
 """Turn statistics into charts.
 
-The server renders each chart as a data table. static/charts.js draws that table with uPlot, so the picture
-and its accessible form cannot disagree.
+The server renders each chart as an HTML table, which screen readers can use. In the browser, static/charts.js
+draws the chart from that table with the uPlot library, so the two always agree.
 """
 
 from __future__ import annotations

@@ -54,7 +54,11 @@ class Answer:
         return encode({field.name: Raw(value) for field in fields if (value := self._read(field))})
 
     def _read(self, field: Field) -> bytes | None:
-        """Return a field's JSON, or None if it is left out or invalid."""
+        """Convert the user's input for one form field to JSON.
+
+        Returns None if the field should be omitted from the answer. For invalid input, records the problem in
+        `errors` and returns None.
+        """
         try:
             if field.widget == "group" and (field.needs_value or not self._is_untouched(field)):
                 return self._object(field.parts)
@@ -74,8 +78,8 @@ class Answer:
     def _is_untouched(self, field: Field) -> bool:
         """Return True if the user left `field` blank or at its prefilled value.
 
-        A group (the inputs of a nested object) is untouched if all its inputs are. A group with its own
-        default never counts as untouched, so that its values are always sent.
+        A group (the inputs of a nested object) is untouched if all its inputs are. The exception is a group
+        with a default value: it always counts as changed, so that the prefilled values are submitted.
         """
         if field.widget != "group":
             return self._texts(field) in ([], field.prefilled)
@@ -84,8 +88,9 @@ class Answer:
     def _empty(self, field: Field) -> bytes | None:
         """Return the JSON for a field that was left blank, or None to omit the field.
 
-        If the user cleared a prefilled default, omitting the field would restore that default. The field is
-        then sent as null, `""` or `[]`, if its type allows. Raises `InvalidRequest` if a value is required.
+        If the user cleared a prefilled default, the result is null, `""` or `[]` where the type allows,
+        because omitting the field would bring the default back. Raises `InvalidRequest` if a value is
+        required.
         """
         was_shown = field.input in self._given or (field.widget == "choices" and "complete" in self._given)
         if not field.required and not (field.default and was_shown):
@@ -100,7 +105,10 @@ class Answer:
 
 
 def json_of(text: str, label: str = "") -> bytes:
-    """Return the text as bytes if it is valid JSON, or raise `InvalidRequest` naming `label`."""
+    """Check that `text` is valid JSON, and return it as bytes.
+
+    Raises `InvalidRequest` otherwise. `label` names the form field in the error message.
+    """
     try:
         msgspec.json.decode(text.encode())
     except (msgspec.MsgspecError, UnicodeEncodeError, RecursionError) as error:
@@ -109,7 +117,7 @@ def json_of(text: str, label: str = "") -> bytes:
 
 
 def _value(field: Field, texts: list[str]) -> bytes:
-    """Return the JSON for a field that is not empty, or raise `InvalidRequest`."""
+    """Convert the text entered in a form field to JSON. Raise `InvalidRequest` if it is invalid."""
     text = texts[0].strip()
     if field.widget in ("choice", "choices"):
         if not set(texts) <= set(field.choices):

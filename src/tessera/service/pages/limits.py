@@ -39,8 +39,8 @@ class LimitPages(Handlers):
     async def define(self, request: PageRequest) -> Response:
         """Set a concurrency or rate limit from the submitted form.
 
-        Leaving the numbers blank removes a per-queue limit. For a limit shared by all queues, it only clears
-        the numbers; `unshare` removes such a limit.
+        Blank numbers mean no limit. A limit shared by all queues stays listed even then, until `unshare`
+        removes it.
         """
         numbers = {
             name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)
@@ -60,7 +60,7 @@ class LimitPages(Handlers):
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))
 
     async def unshare(self, request: PageRequest) -> Response:
-        """Remove a resource's shared limit, which all queues count against. The form names the resource."""
+        """Remove the limit that all queues share for the resource given in the form."""
         params = models.convert({"resource": request.form_value("resource")}, models.SharedLimitRef)
         await self._actions.write(request, "remove_shared_limit", params)
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))

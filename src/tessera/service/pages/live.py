@@ -2,9 +2,9 @@
 
 All pages share one watcher, which reads the store only after a commit and only while a page is waiting.
 
-Most changes appear in the event log. Progress reports, transcripts and steps do not, so the watcher compares
-them with its previous snapshot for each leased task. PostgreSQL sends no notification for a commit without
-events, so on PostgreSQL the watcher polls while any task is leased.
+The watcher finds most changes in the event log. Progress reports, transcripts and steps are not logged, so
+the watcher also checks each running task for those. PostgreSQL does not announce such writes, so there the
+watcher polls while any task is running.
 """
 
 from __future__ import annotations
@@ -77,7 +77,8 @@ class LiveUpdates:
         """Handle a page's long poll: wait until the page's data changes, then respond with its new version.
 
         The page sends the version that it has in the `version` query parameter. The wait ends after
-        `WAIT_SECONDS` at most. A browser that already has several polls open gets an immediate response.
+        `WAIT_SECONDS` at most. To limit open connections, a browser that already has several polls waiting
+        gets an immediate response.
         """
         check_query(request.fields, "version")
         caller = None if request.session is None else request.caller

@@ -35,7 +35,7 @@ class Work(Handlers):
     """Handlers for listing and answering questions, including those of parked (waiting) tasks."""
 
     async def tasks(self, request: PageRequest) -> Response:
-        """List the open questions, blocking and non-blocking, that the signed-in user may answer."""
+        """List the workers' open questions that the signed-in user may answer."""
         check_query(request.fields, "queue", "resumed", "answered", "question")
         queue = request.fields.get("queue") or None
         found: dashboard_queries.ParkedTasks = await self._actions.read(

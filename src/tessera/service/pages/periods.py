@@ -84,7 +84,10 @@ def seconds_of(text: str, name: str = "time") -> int:
 
 
 def between(since: int, until: int, now: int, within: str = "") -> Period:
-    """Return the period between two times, widened to whole buckets and without future buckets."""
+    """Return the statistics period from `since` to `until`, divided into intervals of a suitable size.
+
+    The period is rounded outward to whole intervals, and ends no later than the current interval.
+    """
     if not 0 <= since < until or since > now:
         raise InvalidRequest("the period must start in the past, and its start must be before its end")
     if until - since > _LONGEST_DAYS * DAY:

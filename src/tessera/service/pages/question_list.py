@@ -1,4 +1,4 @@
-"""The rows of the list of questions."""
+"""Prepare the web UI's list of workers' open questions, at `/work`."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ HEADING_CHARS_MAX = 240
 class Row(Struct, frozen=True):
     """One open question in the web UI's list of questions.
 
-    `park` identifies the wait that an answer would end: 1 for the task's first wait for input, and so on. It
-    is None if the task keeps running without the answer. `buttons` is set if the user can answer with one
-    click, directly in the list.
+    If the task has stopped to wait for the answer, `park` says how many times it has stopped for input so
+    far. If the task keeps running, `park` is None. `buttons` is set if the user can answer with one click,
+    directly in the list.
     """
 
     path: str
@@ -38,12 +38,12 @@ class Row(Struct, frozen=True):
 
 
 def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[models.Question]) -> list[Row]:
-    """Build the rows of the question list: blocking questions first, then non-blocking ones.
+    """Build a row for each open question, starting with those whose tasks have stopped to wait.
 
     Args:
-        parked: The tasks that have stopped to wait for an answer.
-        running: The questions of tasks that are still running.
-        known: Open questions, from which the rows for `parked` get their text and answer buttons.
+        parked: The tasks that have stopped to wait for an answer. Each gets a row.
+        running: The questions of tasks that are still running. Each gets a row.
+        known: Used only to look up the question that each task in `parked` asked.
     """
     of_park = {(question.task_id, question.park): question for question in known}
     rows = []

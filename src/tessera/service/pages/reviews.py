@@ -79,7 +79,7 @@ class ReviewPage(Handlers):
         handover: models.Handover = await self._actions.read(request, "handover", task)
         review = review_in(_decoded(handover.checkpoint))
         if review is None or questions.schema_for(review) != _decoded(question.answer_schema):
-            raise NotFound("this review no longer exists: open reviews are listed at /work")
+            raise NotFound("this review no longer exists: see the /work page for pending reviews")
         return question, review
 
     async def _is_open(self, request: PageRequest, question: models.Question) -> bool:
@@ -127,9 +127,9 @@ def path_for(question: models.Question) -> str | None:
 
 
 async def path_for_task(actions: PageActions, request: PageRequest, task: models.TaskView) -> str | None:
-    """Return the URL path of the code review that `task` is waiting for, or None.
+    """Return the URL path of the pending code review of a task's branch, or None.
 
-    `task` is either the finished task that produced a branch, or the task that merges the branch.
+    `task` may be the task that produced the branch, or the task that merges it.
     """
     if task.queue.endswith(_LANDINGS):
         params = models.ListQuestions(task_id=task.task_id, open=True)

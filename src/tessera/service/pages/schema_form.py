@@ -95,7 +95,7 @@ class Field(Struct, frozen=True):
 
 
 def fields_of(schema: str) -> list[Field] | None:
-    """Return the form fields for a stored JSON Schema, in its order, or None if it is too complex."""
+    """Return the form fields for a JSON Schema, or None if the schema is too complex for a form."""
     field = _field("field", None, msgspec.json.decode(schema), True, None, LEVELS_MAX)
     if field.widget == "group":
         return list(field.parts)
@@ -168,7 +168,10 @@ def _properties(place: str, schema: dict[str, Any], default: Any, levels: int) -
 
 
 def _simplified(schema: dict[str, Any]) -> tuple[dict[str, Any], bool]:
-    """Return a schema without its null alternative and trivial unions, and whether it allowed null."""
+    """Simplify a JSON Schema such as "string or null" to just "string".
+
+    Returns the simplified schema, and True if the original allowed null.
+    """
     if isinstance(kinds := schema.get("type"), list):
         others = [kind for kind in kinds if kind != "null"]
         return (schema | {"type": others[0]} if len(others) == 1 else schema), "null" in kinds

@@ -18,7 +18,10 @@ _HIGH_RATE_MIN, _HIGH_RATE_MAX = 0.1, 0.5
 
 
 class SlowWorker(Struct, frozen=True):
-    """A worker's median run time on a queue, and the median of the other workers' medians."""
+    """A worker that is unusually slow on one queue.
+
+    `seconds` is its median run time. `usual_seconds` is the typical run time of the other workers.
+    """
 
     worker: str
     queue: str

@@ -34,15 +34,15 @@ class Sorting:
 
     @property
     def order(self) -> str:
-        """The ranking, such as "cost", by which the statistics query picks its top rows."""
+        """The sort key to use when fetching this table's statistics, such as "cost"."""
         return FIGURES[self.column][1] if self.column in FIGURES else "attempts"
 
     def figure(self, series: Series | None) -> float | None:
-        """Return the number to sort a table row by, given the statistics of its worker or queue."""
+        """Return a row's value in the sorted column, such as its cost. `series` is the row's statistics."""
         return None if series is None else getattr(series.totals, FIGURES[self.column][0])
 
     def apply(self, items: Iterable[Item], value: Callable[[Item], float | str | None]) -> list[Item]:
-        """Sort items by their value. Those without a value come last in both directions."""
+        """Sort table rows by `value(row)`. Rows whose value is None always come last."""
         values = [(value(item), item) for item in items]
         known = [(key, item) for key, item in values if key is not None]
         known.sort(key=lambda pair: pair[0], reverse=self.descending)

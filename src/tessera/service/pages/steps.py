@@ -24,7 +24,8 @@ class StepPages(Handlers):
     async def steps(self, request: PageRequest) -> Response:
         """Show a page of a task's steps on a timeline.
 
-        The `name` query parameter selects only the steps that match a name pattern, such as `fetch page #`.
+        The `name` query parameter filters the steps by name. In that name, `#` stands for any number, as in
+        `fetch page #`.
         """
         check_query(request.fields, "name", "after")
         task_id, name = request.task_id(), request.fields.get("name")

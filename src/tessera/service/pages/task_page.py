@@ -100,7 +100,7 @@ class TaskPage(Handlers):
 
 
 def _traceback(recent: Sequence[Recent], task: models.TaskView) -> str | None:
-    """Return the stored traceback of the task's last error."""
+    """Return the stored traceback of the task's last error, or None if there is none."""
     entries = [entry for step in recent if step.task.task_id == task.task_id for entry in step.entries]
     last = next((entry for entry in reversed(entries) if entry.label == "traceback"), None)
     is_current = last and (last.attempt == task.attempts or (task.last_error or "") in last.text)

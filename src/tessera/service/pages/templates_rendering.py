@@ -175,7 +175,10 @@ def text(content: str | None) -> str:
 
 
 def revealed(content: str) -> Markup:
-    """Escape text, and show its control, bidirectional and invisible characters as highlighted escapes."""
+    """Escape text for HTML, and make hidden characters visible.
+
+    Control, bidirectional and invisible characters are shown as highlighted escape sequences.
+    """
     return Markup("").join(
         Markup("<mark>{}</mark>").format(part) if is_escape else escape(part)
         for part, is_escape in display.segments(content)

@@ -1,4 +1,7 @@
-"""The words that the web UI shows for states, titles and errors. URLs and forms keep the API's names."""
+"""User-friendly wording for the web UI, such as "failed" for the task state `dead`.
+
+Only displayed text is reworded. URLs and form values still use the API's terms.
+"""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ class WorkersPage(Handlers):
     """The handler for the table of workers."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show the workers that hold a task or were active in the period. Slow workers come first."""
+        """Show the workers that hold a task or were active in the selected time range, slow ones first."""
         check_query(request.fields, "beyond", "within", "sort")
         period = requested(request.fields, self._actions.runtime.now_us()).coarse()
         sorting = Sorting(request.fields)
