@@ -40,7 +40,7 @@ MISTAKES = [
     ('tell = ["desk"]\n', "", 9, "Field 'tell' is missing"),
     ("[[rules]]", "[rules]", 9, "start each rule with [[rules]]"),
     ("[[rules]]", "[[rule]]", 9, "did you mean 'rules'?"),
-    ("[channels.desk]", "[channels]", 6, "start each channel with [channels.NAME]"),
+    ("[channels.desk]", "[channels]", 6, "each channel needs its own [channels.NAME] table"),
     ("30m", "half an hour", 16, "use seconds, or units such as 90s, 5m, 1h30m, 2d, or never"),
     ("22:00-07:00", "10pm-7am", 3, "expected a time range, such as 22:00-07:00"),
     ("Europe/Berlin", "Berlin", 2, "such as Europe/Berlin or UTC"),

@@ -147,8 +147,8 @@ def test_count_requires_complete_coverage(message: MessageCli) -> None:
     rejected = message("sent", "h.alice", "--count", "--json", code=1)
     assert (rejected.stdout, rejected.stderr) == (
         "",
-        "error: incomplete_coverage: cannot count sent messages: no ledger of this agent's sent"
-        " messages has been started\n",
+        "error: incomplete_coverage: cannot count sent messages: this agent has no sent-message history"
+        " yet. Tessera starts recording one when the agent first sends a message\n",
     )
     assert message("sent", "h.alice").stdout == "# 0 sent message(s) for h.alice (unavailable)\n"
     message("send", "h.bob", "--as", "h.alice", "-m", "x")

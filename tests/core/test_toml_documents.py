@@ -54,7 +54,7 @@ def test_extreme_values(tmp_path: Path, read: Reader, text: str, value: str, mes
     ("text", "message"),
     [
         (ALERTS + 'after = "soon"\n', "line 7: invalid duration"),
-        ('\nchannels = ["me"]\n', "line 2: start each channel"),
+        ('\nchannels = ["me"]\n', "line 2: each channel needs its own"),
     ],
 )
 def test_alert_errors_name_the_line(tmp_path: Path, text: str, message: str, ending: str) -> None:

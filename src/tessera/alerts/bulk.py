@@ -24,7 +24,8 @@ class _Closing(Struct, frozen=True):
 def closing_times(tx: Transaction, alert_ids: Iterable[str]) -> dict[str, int | None]:
     """Return each alert's closing time, keyed by alert id. The time is None for an open alert.
 
-    Call this before changing alerts: on PostgreSQL, it also locks all alerts for the transaction.
+    Call this before changing alerts. On PostgreSQL it also takes a lock, held until the transaction ends,
+    that keeps other transactions from changing any alert.
     """
     return {row.alert_id: row.closed_at for row in _read(tx, "alert_states", alert_ids)}
 

@@ -40,7 +40,7 @@ class Question(Struct, frozen=True, tag="question"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The names of the affected queues. Alert rules are matched against these names."""
+        """The name of the queue that holds the question's task, as a one-item tuple."""
         return (self.queue,)
 
     @property
@@ -62,7 +62,7 @@ class Dead(Struct, frozen=True, tag="dead"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The names of the affected queues. Alert rules are matched against these names."""
+        """The names of the queues that hold the dead tasks."""
         return tuple(self.in_queues)
 
     @property
@@ -86,7 +86,7 @@ class Stalled(Struct, frozen=True, tag="stalled"):
 
     @property
     def queues(self) -> tuple[str, ...]:
-        """The names of the affected queues. Alert rules are matched against these names."""
+        """The name of the stalled queue, as a one-item tuple."""
         return (self.queue,)
 
     @property

@@ -237,8 +237,8 @@ def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[Aler
 def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
     """Return the time of each queue's latest activity, keyed by queue name.
 
-    Only recent events are read. For example, if the most patient rule reports a stalled queue after one hour,
-    only the last hour is read.
+    Reads the event log up to the sequence number `place`. Events are skipped if they are older than the
+    longest `after` delay of any rule about stalled queues.
     """
     lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
     if not lookback_us:

@@ -46,8 +46,8 @@ def message_about(
 ) -> Message:
     """Render the next message for an alert.
 
-    `sent_before` counts the alert's earlier messages that may have arrived. `was_delivered` is true if at
-    least one earlier message is known to have arrived.
+    `sent_before` is the number of earlier attempts to send this alert. If one of those attempts succeeded,
+    set `was_delivered`, and the message is worded as a reminder.
     """
     details = details_of(alert)
     is_closing = alert.closed_at is not None

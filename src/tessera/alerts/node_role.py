@@ -24,7 +24,10 @@ _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"  # Linux only
 
 
 def name_of_this_node(runtime: Runtime) -> str:
-    """Return a node name that is unique across processes and across restarts of the notifier."""
+    """Return a unique name for this service process, to identify it in leader election.
+
+    The name contains the machine, the process id, the process's start time and a random part.
+    """
     return f"{_machine()} {os.getpid()} {_started(os.getpid())} {runtime.new_id('node_')}"
 
 
@@ -49,13 +52,20 @@ def _started(pid: int) -> str:
 
 
 def role_is_free(tx: Transaction, runtime: Runtime, holder: str) -> bool:
-    """Return True if the node `holder` has the role of sending alerts, or may take that role."""
+    """Return True if the process named by `holder` may send alerts.
+
+    Only one process sends alerts at a time. The result is False while another live process has an unexpired
+    lease on that role.
+    """
     role: NodeRole | None = tx.one("node_role", role=ROLE)
     return role is None or role.holder == holder or role.expires_at <= tx.now or has_ended(role.holder)
 
 
 def take_role(tx: Transaction, runtime: Runtime, holder: str) -> bool:
-    """Take or renew the role of sending alerts. Return False if another node holds the role."""
+    """Make the process named by `holder` the one that sends alerts, or renew its lease.
+
+    Return False if another process already has that role.
+    """
     if not role_is_free(tx, runtime, holder):
         return False
     expires_at = tx.now + ALERT_ROLE_SECONDS * SECOND_US
@@ -70,6 +80,6 @@ def leave_role(tx: Transaction, runtime: Runtime, holder: str) -> None:
 
 
 def holds_role(tx: Transaction, holder: str) -> bool:
-    """Return True if the node `holder` is the node that sends alerts."""
+    """Return True if `holder` names the service process that is in charge of sending alerts."""
     role: NodeRole | None = tx.one("node_role", role=ROLE)
     return role is not None and role.holder == holder

@@ -133,7 +133,8 @@ class Notifier:
     async def run(self, engine: AsyncEngine, listening: Listening) -> None:
         """Poll and send alerts until cancelled.
 
-        `listening()` yields an asyncio event. When that event is set, the next poll starts early.
+        `listening()` must return a context manager that provides an `asyncio.Event`. The caller sets the
+        event when the store changes, which makes the next poll start early.
         """
         with listening() as changed:
             try:
@@ -211,10 +212,7 @@ class Notifier:
             self._send_backlog(engine, channel, changed)
 
     async def _has_role(self, engine: AsyncEngine, now_us: int) -> bool:
-        """Take or renew the role of sending alerts, and return True if this node holds the role.
-
-        Only one node (service process) sends alerts at a time.
-        """
+        """Try to become or remain the one process that sends alerts. Return True on success."""
         if self._is_sender and now_us < self._renew_us:
             return True
         was_sender = self._is_sender

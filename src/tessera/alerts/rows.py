@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 
 
 class NodeRole(Row, frozen=True):
-    """The node (service process) that holds a duty, such as sending alerts, until `expires_at`."""
+    """A leader-election lease: the process named by `holder` is the leader until `expires_at`."""
 
     holder: str
     expires_at: int
@@ -21,7 +21,11 @@ class QueueActivity(Row, frozen=True):
 
 
 class AlertRow(Row, frozen=True):
-    """A stored alert. `details` is a JSON object whose shape depends on `about`."""
+    """A stored alert.
+
+    The `about` field is the alert's type: `question`, `dead` or `stalled`. `details` is a JSON object with
+    the fields for that type.
+    """
 
     alert_id: str
     about: str
@@ -62,7 +66,8 @@ class AlertMessageRow(Row, frozen=True):
 class UnalertedQuestion(Row, frozen=True):
     """An open question that has no alert yet.
 
-    `park` is None unless the task has stopped to wait for the answer.
+    If the task is waiting for the answer, `park` numbers that wait: 1 for the task's first wait, and so on.
+    Otherwise `park` is None.
     """
 
     question_id: str
@@ -100,9 +105,10 @@ class TaskDied(Row, frozen=True):
 
 
 class HandledAlertTask(Row, frozen=True):
-    """A dead task that has been dismissed or requeued, but is still listed in an open alert.
+    """A dead task in an open alert that a user has already dealt with.
 
-    `cancel_reason` is set if the task was dismissed.
+    The user either requeued the task or dismissed it (chose not to retry it). `cancel_reason` is set if the
+    task was dismissed.
     """
 
     alert_id: str

@@ -164,10 +164,10 @@ def _rules(file: str, document: dict[str, Any]) -> Rules:
     if isinstance(document.get("rules"), dict):
         raise _RulesError(("rules",), "start each rule with [[rules]], in double brackets")
     if not isinstance(document.get("channels", {}), dict):
-        raise _RulesError(("channels",), "start each channel with [channels.NAME]")
+        raise _RulesError(("channels",), "each channel needs its own [channels.NAME] table")
     for name, fields in document.get("channels", {}).items():
         if not isinstance(fields, dict):
-            raise _RulesError(("channels", name), "start each channel with [channels.NAME]")
+            raise _RulesError(("channels", name), "each channel needs its own [channels.NAME] table")
     parsed = _converted(document, _File, ())
     if not parsed.rules:
         raise _RulesError((), "no rules are defined: add a [[rules]] table with `when` and `tell`")

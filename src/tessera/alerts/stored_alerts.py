@@ -35,8 +35,8 @@ class Delivery(Struct, frozen=True):
 def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult) -> bool:
     """Save the new, updated and closed alerts that a poll of the store found.
 
-    Return False without saving if the process `holder` is no longer in charge of alerts, or if one of the
-    alerts was closed since the poll. The caller should then poll again.
+    Return False, and save nothing, if the poll's result is out of date. That happens when one of its alerts
+    has been closed since, or when another process has taken over the sending of alerts from `holder`.
     """
     if not holds_role(tx, holder):
         return False
@@ -70,9 +70,10 @@ def begin_delivery(
 ) -> list[Delivery]:
     """Record an attempt to send the `wanted` alerts to a channel, and return the messages to send.
 
-    `seen` holds the alerts' delivery states as of the last poll. An alert is skipped if it was closed after
-    that poll, or if its delivery state has changed. Return an empty list if the process `holder` is no longer
-    in charge of alerts.
+    `seen` holds the delivery states that the caller read when it chose the alerts. An alert is skipped if its
+    delivery state has changed since then, or if the alert has been closed since then.
+
+    Return an empty list if another process has taken over the sending of alerts from `holder`.
     """
     if not holds_role(tx, holder):
         return []

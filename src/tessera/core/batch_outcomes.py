@@ -1,4 +1,4 @@
-"""Helpers for batched operations, which return a result or an error object for each caller."""
+"""Helpers for running requests as a batch, where each request succeeds or fails on its own."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def with_problems(outcomes: Sequence[Any]) -> list[Any]:
 
 
 def only(outcomes: Sequence[Any]) -> Any:
-    """Return the single item in `outcomes`, or raise it if it is a `TesseraError`."""
+    """Unwrap a batch of one: return its result, or raise it if it is a `TesseraError`."""
     (outcome,) = outcomes
     if isinstance(outcome, TesseraError):
         raise outcome

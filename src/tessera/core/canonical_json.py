@@ -171,7 +171,10 @@ def _dumps(value: object) -> str:
 
 
 def ordered_json(value: object) -> bytes:
-    """Encode a Python value like `strict_json`, but keep the order of each dict's keys."""
+    """Encode a Python value as compact JSON, keeping each dict's keys in their original order.
+
+    Raises `InvalidRequest` if the value is not plain JSON data.
+    """
     strict_json(value)
     import json  # imported lazily: few requests depend on the order
 
@@ -253,7 +256,7 @@ _decode = msgspec.json.Decoder(float_hook=_number).decode
 
 
 def _orders_may_differ(text: bytes) -> bool:
-    """Return True if keys could sort differently in UTF-16 and UTF-8.
+    """Return True if the JSON keys in `text` could sort differently in UTF-16 than in UTF-8.
 
     This requires two characters in the text: one in the range U+E000 to U+FFFF, and one above U+FFFF.
     """

@@ -186,7 +186,7 @@ class _Watchdog:
         )
 
     def watch(self, group: int) -> None:
-        """Specify the process group to kill. Raise `OSError` if the watchdog has exited."""
+        """Tell the watchdog which process group to kill. Raise `OSError` if the watchdog has exited."""
         assert self._process.stdin is not None
         self._process.stdin.write(b"%d\n" % group)
 

@@ -68,7 +68,7 @@ def validate(cron: str) -> None:
 
 
 def reject_oversized_steps(cron: str) -> None:
-    """Raise `InvalidRequest` if a step in a cron expression is larger than its field's range.
+    """Raise `InvalidRequest` if a cron step (the N in `*/N`) is larger than its field's range.
 
     Such a step is misleading: `*/90` in the minute field would run every 60 minutes, not every 90. Call
     `validate` first. Check only new expressions, because existing schedules with such a step must keep
@@ -78,7 +78,7 @@ def reject_oversized_steps(cron: str) -> None:
         if (step := _largest_step(field)) > size:
             interval = f" For a fixed interval, use --every {step}{unit} (every_seconds)." if unit else ""
             raise InvalidRequest(
-                f"cron: a step in the {name} field can be at most {size}, not {step}.{interval}"
+                f"cron: a step (*/N) in the {name} field can be at most {size}, not {step}.{interval}"
             )
 
 

@@ -226,12 +226,12 @@ class Unavailable(TesseraError):
 
 
 class TaskFailed(Exception):
-    """Raised when you ask for the output of a task that failed, was cancelled or lost its output.
+    """Raised when you ask for the output of a task, and there is no output to return.
 
     This is not a `TesseraError`, because the request itself succeeded.
 
     Attributes:
-        task_id: The task's id. If the task was requeued, this is the id of its latest successor.
+        task_id: The task's id. If the task was requeued, the id of the latest task that replaced it.
         state: "dead" or "cancelled", or "done" if the output is corrupt or was removed by retention.
         error: The last error, the reason for the cancellation, or what happened to the output.
     """

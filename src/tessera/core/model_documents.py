@@ -1,4 +1,4 @@
-"""Encode requests in which a task's input or output contains dataclasses, Pydantic models or dates."""
+"""JSON encoding for API requests that contain dataclasses, Pydantic models or dates."""
 
 from __future__ import annotations
 

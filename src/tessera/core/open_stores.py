@@ -1,4 +1,4 @@
-"""Find the SQLite stores that this process has open, such as one that was named on the command line."""
+"""Find the SQLite store files that this process has open."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ class InvalidValue(ValueError):
         return f"{self.path.lstrip('.') or 'value'}: {self.reason}"
 
     def inside(self, step: object) -> InvalidValue:
-        """Prefix the path of the invalid value.
+        """Add the enclosing field name or index to the front of this error's `path`.
 
         Args:
             step: The field name or index under which the value was found.

@@ -31,7 +31,7 @@ class Numbers(Row, frozen=True):
     """The latest values of a store's counters and clock.
 
     Attributes:
-        highest: The maximum across all of the store's counters, including event numbers and fencing tokens.
+        highest: The largest number issued by any counter, such as an event number or a fencing token.
         last_instant: The latest timestamp in the store.
         last_seq: The number of the latest event.
         last_event_at: The time of the latest event, or None if there are no events.

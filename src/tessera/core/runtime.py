@@ -1,4 +1,7 @@
-"""The clock, randomness and simulated crashes. Other modules get them here, so tests can replace them."""
+"""Access to the clock and to random numbers, kept in one place so that tests can replace them.
+
+Tests can also use the runtime to simulate a crash at a named point in the code.
+"""
 
 from __future__ import annotations
 

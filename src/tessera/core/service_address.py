@@ -18,7 +18,7 @@ from tessera.core.store_urls import is_d1, is_database
 
 @contextmanager
 def published(store: str, url: str) -> Iterator[None]:
-    """Record that `store` is being served at `url`, for the duration of the `with` block.
+    """Advertise `url` as the address of the service for `store`, until the `with` block ends.
 
     Other processes look up the URL with `find`. Nothing is recorded if the state directory is not writable.
     """

@@ -66,11 +66,11 @@ class Settings(Struct, frozen=True):
 
 
 class LogSettings(Struct, frozen=True):
-    """Settings for the ordered log that decides which agent gets a task in `tessera lite`.
+    """Settings for auditable queues (`tessera lite`), which record task claims in an ordered log.
 
-    Each agent that wants a task writes a message to the log. The order of the messages decides who gets the
-    task, so third parties can verify the result. The log is kept in the store or on the Hedera public ledger.
-    Hedera requires an account, a key and a mirror node (its read API).
+    Each agent that wants a task writes a message to the log, and the first message wins. Third parties can
+    therefore verify who got the task. By default the log is kept in the store. The `hedera_*` settings and
+    `lite_mirror` apply only if it is kept on the Hedera public ledger.
 
     Attributes:
         lite_log: Where the log is kept: in the store, or on Hedera.
@@ -78,8 +78,8 @@ class LogSettings(Struct, frozen=True):
         hedera_account: The account that pays the fees.
         hedera_key_file: The file with the account's private key.
         hedera_submit_key_file: The file with the key that may write to the log. Default: the account's key.
-        hedera_fee_hbar_max: The maximum fee per message, in HBAR.
-        lite_mirror: A mirror node's URL. Default: the network's public mirror.
+        hedera_fee_hbar_max: The maximum fee per message, in HBAR (Hedera's currency).
+        lite_mirror: The URL of a mirror node (Hedera's read API). Default: the network's public mirror.
         lite_contests: How many tasks `tessera lite claim-next` tries to claim before it gives up.
     """
 
@@ -109,7 +109,7 @@ def from_environ(environ: Mapping[str, str], **overrides: Any) -> Settings:
 
 
 def log_from_environ(environ: Mapping[str, str]) -> LogSettings:
-    """Read the settings for the ordered log of `tessera lite` from the environment."""
+    """Read the settings for auditable queues (`tessera lite`) from environment variables."""
     return _read(LogSettings, environ, {})
 
 

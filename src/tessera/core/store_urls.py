@@ -42,9 +42,11 @@ def resolve_store_url(given: Where | None) -> str:
 def default_store_path(path: str) -> str:
     """Locate the default store file, whose relative path is `path`.
 
-    Try these in order: the current directory, the root of an enclosing git repository that has a
-    `swarm.toml`, and that repository's `.git/tessera` directory. The last one matters after `git clean`,
-    which deletes the root's symbolic link to the store.
+    Look in the current directory first. Inside a git repository that has a `swarm.toml`, look next in the
+    repository's root, and then in `.git/tessera`.
+
+    A swarm's store is kept in `.git/tessera`. The root has only a symbolic link to it, which `git clean` can
+    delete.
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):

@@ -1,6 +1,6 @@
 """Decode user-supplied text files, detecting their encoding and dropping the byte order mark.
 
-Also strips the quotes and whitespace that `.env` files leave around environment variables.
+The module also has `setting`, which cleans up the value of an environment variable from a `.env` file.
 """
 
 from __future__ import annotations

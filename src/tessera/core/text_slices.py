@@ -10,9 +10,9 @@ from tessera.core.errors import InvalidRequest
 def decode_slice(data: bytes, length: int, first: int) -> str:
     """Decode the first `length` bytes of `data` as UTF-8, dropping an incomplete character at the end.
 
-    At least one character is returned, even if `length` is too small for it. `first` is the offset at which
-    `data` was cut from the whole text. It is used only to choose the error message if `data` is not valid
-    UTF-8.
+    At least one character is returned, even if `length` is too small for it. `first` is the byte offset of
+    `data` within the whole text. Raises `InvalidRequest` if that offset is in the middle of a character, or
+    if `data` is not UTF-8.
     """
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(data[:length])

@@ -55,8 +55,8 @@ def milliseconds_since_1970(text: str, now_ms: int, *, any_integer: bool = False
     A date without a time means midnight. A time without a UTC offset is local time. A duration counts back
     from now, so `2h` means two hours ago. A bare number is a Unix time in seconds or milliseconds.
 
-    A bare number must fall in the years 1973 to 9999, because otherwise the user probably meant a duration or
-    a date. Set `any_integer` to accept integers outside that range.
+    A Unix time before 1973 or after 9999 is rejected as a likely mistake: `90` probably means `90s`. Set
+    `any_integer` to accept such integers anyway.
     """
     text = text.strip()
     if _NUMBER.fullmatch(text) and not _COMPACT_DATE.fullmatch(text):

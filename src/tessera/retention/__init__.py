@@ -1,1 +1,1 @@
-"""Data retention: retention periods, removal of expired data, and proofs of removed tasks' receipts."""
+"""Delete data after its retention period, keeping verifiable hashes of deleted tasks' results."""

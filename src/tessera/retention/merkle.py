@@ -37,7 +37,11 @@ class Tree:
         self.peaks = [peaks[start : start + HASH_BYTES] for start in range(0, len(peaks), HASH_BYTES)]
 
     def add(self, entry: bytes) -> Iterator[tuple[int, int, bytes]]:
-        """Append a leaf, and yield the level, index and hash of each new node to store."""
+        """Append a leaf to the Merkle tree, and yield the inner nodes that the caller should store.
+
+        Each node is `(level, index, hash)`. Only nodes that cover 256 leaves, 65,536 leaves and so on are
+        yielded.
+        """
         digest, height = leaf_hash(entry), 0
         while self.size >> height & 1:
             digest = node_hash(self.peaks.pop(), digest)

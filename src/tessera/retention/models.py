@@ -17,9 +17,12 @@ Days = Annotated[float, Meta(ge=RETENTION_DAYS_MIN, le=RETENTION_DAYS_MAX)]
 class SetRetention(Model, frozen=True):
     """A request to set a retention period.
 
-    `what` is the type of data. `name` is the queue, feed, record store or bucket that holds the data. The
-    name `*` sets the default for all names without their own period. If `days` is null, the data is kept
-    forever. Transcripts are kept for 30 days unless a period is set for them.
+    `what` is the type of data, such as `tasks`. `name` says where the data is, such as the queue `builds`.
+    For `items`, `records` and `objects`, it names a feed, a record store and a bucket respectively. Use `*`
+    to set the default for that type of data.
+
+    If `days` is null, the data is kept forever. Transcripts are kept for 30 days unless a period is set for
+    them.
     """
 
     what: What
@@ -49,13 +52,13 @@ class Term(Answer, frozen=True):
 
 
 class Retention(Answer, frozen=True):
-    """All retention periods, and the state of the Merkle tree that holds the receipts of removed tasks.
+    """All retention periods, and a signed summary of the tasks that have been removed.
 
-    `terms` lists the retention periods. Those for transcripts are listed separately in `transcript_terms`,
-    for compatibility with older clients.
+    `transcript_terms` lists the retention periods for transcripts, and `terms` lists all other periods.
 
-    `receipts` is the number of leaves in the tree. `signed_root` is the tree's signed root hash, and
-    `public_key` verifies the signature. These last two fields are null while the tree is empty.
+    When a task is removed, its receipts (hashes of its results) are kept in a Merkle tree. `receipts` counts
+    them. `signed_root` is the tree's signed root hash, and `public_key` verifies the signature. Both are null
+    while the tree is empty.
     """
 
     terms: list[Term]
@@ -80,7 +83,10 @@ class Expired(Answer, frozen=True):
 
 
 class Removed(Answer, frozen=True):
-    """The number of items removed. If `more` is true, call again to remove the rest."""
+    """The result of `remove_expired`: how many expired tasks, events and other items it deleted.
+
+    If `more` is true, call `remove_expired` again to delete the rest.
+    """
 
     removed: int
     more: bool
@@ -110,9 +116,9 @@ class KeptReceipt(Answer, frozen=True):
 
 
 class RemovedTaskView(Answer, frozen=True):
-    """The data that remains of a removed task.
+    """What remains of a task after retention has deleted it.
 
-    `signed_root` and `public_key` are for verifying its receipts.
+    `receipts` holds the hashes of the task's results. Use `signed_root` and `public_key` to verify them.
     """
 
     task_id: str

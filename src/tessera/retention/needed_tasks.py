@@ -62,10 +62,10 @@ class NeededTasks:
         return needed
 
     def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
-        """Return True if this task must stay to show that an earlier task was requeued.
+        """Return True if deleting this task would make an earlier task look as if it was never retried.
 
-        For example, task A died and was requeued as B. If B is removed while A remains, A looks as if nobody
-        had requeued it. `removed` holds the serials (row ids) of the tasks that are being removed.
+        For example, task A died and was requeued as B. B must be kept for as long as A is, because B is the
+        only evidence of the retry. `removed` holds the serials (row ids) of the tasks that are being deleted.
         """
         members = self.lineages.members(serial)
         last = max((member.serial for member in members if member.state != CANCELLED), default=None)
@@ -74,9 +74,10 @@ class NeededTasks:
         )
 
     def _may_run(self, waiter: WaiterRow) -> bool:
-        """Return True if the tasks that `waiter` describes are unfinished or may still be requeued.
+        """Return True if a group of waiting tasks may still run, and so may need their inputs.
 
-        Such tasks may still need the output of the child or dependency that they waited for.
+        `waiter` is one row that summarizes the group. The tasks may run if they are unfinished or can still
+        be requeued.
         """
         if waiter.state not in ENDED or waiter.updated_at > self._sweep.cutoff(self._tx.now):
             return True

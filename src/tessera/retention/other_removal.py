@@ -42,9 +42,10 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove a batch of expired items from one feed, and return how many were removed.
+    """Delete a batch of expired items from one feed (an append-only stream of JSON documents).
 
-    Successive calls work through all feeds. A feed's latest item is always kept.
+    Return the number of items deleted. Successive calls work through all feeds. A feed's latest item is
+    always kept.
     """
     periods = sweeps.periods(tx)
     place = int(sweep.place or 0)
@@ -125,7 +126,7 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
-    """Select the records or objects in `page` that have old versions to remove.
+    """Select the entries of `page` (records or objects) that have old versions to delete.
 
     One transaction may remove only a limited number of versions, so the selection stops at that limit.
     """
@@ -140,11 +141,11 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
 def _save_progress(
     tx: Transaction, sweep: Sweep, page: list[VersionRange], selected: list[VersionRange]
 ) -> int:
-    """Record the progress after the caller has removed old versions, and return their number.
+    """Save the scan's cursor after a page of cleanup, and return the number of versions removed.
 
-    `page` holds the records or objects that were scanned, and `selected` those whose old versions were
-    removed. The next scan starts at the last entry of `selected`, which may have more to remove. If
-    `selected` is empty, it starts after `page`.
+    `page` lists the records or objects that were scanned. `selected` lists the ones that had old versions
+    removed. The cursor is set so that the next page revisits the last selected entry, which may have more old
+    versions.
     """
     number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
     if selected:

@@ -61,7 +61,8 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
 def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Retention:
     """List all retention periods, with the number of items that each has removed.
 
-    The response also has the signed root of the Merkle tree that holds the receipts of removed tasks.
+    When a task is removed, the hashes of its results are kept in a Merkle tree. The response includes that
+    tree's signed root hash, which you can save to detect later tampering.
     """
     grants.require_admin(caller)
     rows: list[TermRow] = tx.all("retention_terms")
@@ -165,7 +166,7 @@ def _check_target(tx: Transaction, caller: Caller, what: str, name: str) -> None
     elif what == "records" and not tx.all(
         "records_page_sizes", store=name, first="", beyond="\U0010ffff", after="", limit=1
     ):
-        raise NotFound(f"record store {name} does not exist: put a record in it first")
+        raise NotFound(f"record store {name} does not exist: check the name with `tessera records stores`")
 
 
 def _to_model(row: TermRow, removed: int) -> Term:

@@ -1,4 +1,7 @@
-"""The `removed_task` operation, which returns a removed task's receipts with their proofs."""
+"""The `removed_task` operation, which proves what results a deleted task had.
+
+It returns the task's receipts (hashes of its results), each with a Merkle inclusion proof.
+"""
 
 from __future__ import annotations
 
@@ -26,21 +29,23 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     """
     rows = removed_tasks.visible(tx, caller, request.task_id)
     if not rows:
-        raise NotFound("no task with this id has been removed by retention")
+        raise NotFound(
+            "no task with this id has been removed by retention, and proofs exist only for removed tasks"
+        )
     grants.require_queue_access(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")
     nodes = NodeReader(tx, log.size)
     if request.size is not None:
         if request.size > log.size:
             raise NotFound(
-                f"size: too large, because the tree has only {log.size} leaves (one per receipt of a removed "
-                "task). Check that your saved root is from this store, and that the store is not an old copy"
+                f"size: your saved Merkle root covers more receipts than this store has ({log.size}). "
+                "Check that the root is from this store, and that the store is not an old copy"
             )
         rows = [row for row in rows if row.leaf < request.size]
         if not rows:
             raise NotFound(
-                "size: too small to include this task's receipts. Your saved Merkle root dates from "
-                "before the task was removed: use a later root, or omit `size`"
+                "size: your saved Merkle root dates from before this task was removed, so it does not "
+                "cover the task. Use a later root, or omit `size`"
             )
         peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
         log = replace(log, size=request.size, peaks=peaks)

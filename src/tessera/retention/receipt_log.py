@@ -1,4 +1,6 @@
-"""The stored Merkle tree of receipts. Each result of a removed task is an immutable leaf.
+"""A tamper-evident record of the results of deleted tasks, stored as a Merkle tree.
+
+Each leaf holds one receipt, which is the hash of a result. Leaves are only ever appended.
 
 See docs/decisions/retention.md#receipts-form-a-signed-merkle-tree
 """
@@ -26,7 +28,7 @@ _NO_RECEIPT: Final = "-"  # replaces the receipt of a task that ended without a 
 
 
 class KeptTask(Struct, frozen=True):
-    """The receipt that is kept when a task is removed, as a row of the `removed_tasks` table."""
+    """A row of the `removed_tasks` table, which keeps the hash of a deleted task's result."""
 
     leaf: int
     task: str
@@ -89,10 +91,11 @@ class ReceiptWriter:
         key_hash: str | None,
         removed_on: int,
     ) -> None:
-        """Append a receipt to the Merkle tree, with its fields already in their stored form.
+        """Append a receipt (the hash of a task's result) that is already in its stored form.
 
-        Use this for a task that was removed earlier, as in an import. `key_hash` is the hash of the result's
-        idempotency key. `removed_on` is the day on which the task was removed, in days since 1970.
+        An import uses this to copy the receipts of tasks that another store has deleted. `key_hash` is the
+        hash of the result's idempotency key. `removed_on` is the day on which the task was deleted, in days
+        since 1970.
         """
         leaf = self._tree.size
         if key_hash is not None:
@@ -110,7 +113,7 @@ class ReceiptWriter:
         return {"receipts": self._tree.size, "root": self._tree.root().hex()}
 
     def write(self, tx: Transaction) -> None:
-        """Write the new leaves.
+        """Save the buffered receipts (hashes of task results) to the store's Merkle tree.
 
         The transaction fails with a conflict if the tree has changed since it was read.
 
@@ -132,10 +135,10 @@ class ReceiptWriter:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Drop any pending idempotency key hashes that the store already has.
+        """Remove duplicate idempotency keys from the buffer before it is written.
 
-        An import can cause such duplicates, because two stores may have used the same key. The affected
-        receipts are still stored, but without their keys.
+        A receipt is normally stored with a hash of the idempotency key that its result was submitted with. An
+        imported receipt may use a key that this store already has. That receipt is stored without its key.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}

@@ -43,8 +43,7 @@ def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 def remove_next(tx: Transaction, runtime: Runtime) -> int:
     """Remove one page of expired data. The background expiry job (the reaper) calls this function.
 
-    Always returns 0. The reaper expects the number of tasks that changed state, and removing data does not
-    count as that.
+    Always returns 0, because the reaper counts tasks that changed state, and none do here.
     """
     _remove_page(tx, runtime)
     return 0
@@ -56,10 +55,10 @@ def is_due(tx: Transaction) -> bool:
 
 
 def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
-    """Restart every scan for expired data, beginning at the oldest data.
+    """Reset every scan for expired data, so that it starts again from the oldest data.
 
-    This is the first step of `remove_expired`. It always returns 1, which is added to `tx.overdue_processed`.
-    `remove_expired` runs again after each step, and takes a nonzero count to mean that the restart is done.
+    Always returns 1. The value is added to `tx.overdue_processed`, which is how `remove_expired` knows not to
+    reset the scans a second time.
     """
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")

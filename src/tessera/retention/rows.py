@@ -52,7 +52,9 @@ class EndedTask(Row, frozen=True):
 
 
 class WaiterRow(Row, frozen=True):
-    """A group of tasks that depend on the task `serial`, as its parent or as dependents.
+    """A group of tasks that wait or waited for the same child task or dependency.
+
+    `serial` is the row id of that child task or dependency.
 
     The tasks in a group have the same `queue`, `state` and `is_dismissed`. A dead task is dismissed when a
     user marks it as needing no retry. `updated_at` is the last time that any task in the group changed.
@@ -66,7 +68,7 @@ class WaiterRow(Row, frozen=True):
 
 
 class KeptResult(Row, frozen=True):
-    """A result without its output."""
+    """A task's submitted result, with its hash but without its output."""
 
     result: int
     serial: int
@@ -109,10 +111,10 @@ class StepCount(Row, frozen=True):
 
 
 class Neighbour(Row, frozen=True):
-    """A task that is being kept, but has links to tasks that are being removed.
+    """A task that stays in the store while retention deletes tasks that are related to it.
 
-    `children`, `dependencies` and `dependents` count the linked tasks that are being removed. `is_orphaned`
-    is 1 if this task was created by a requeue, and the original task is being removed.
+    `children`, `dependencies` and `dependents` count the deleted tasks of each type. `is_orphaned` is 1 if
+    this task is the retry (requeue) of a deleted task.
     """
 
     serial: int
@@ -136,7 +138,11 @@ class CostRow(Row, frozen=True):
 
 
 class ReceiptLog(Row, frozen=True):
-    """The Merkle tree of receipts: its size, the roots of its complete subtrees and its signing key."""
+    """The stored state of the Merkle tree that holds the hashes of deleted tasks' results.
+
+    `size` is the number of leaves, `peaks` holds the roots of the complete subtrees, and `secret` is the
+    signing key.
+    """
 
     size: int
     peaks: bytes
@@ -161,7 +167,7 @@ class OldEvent(Row, frozen=True):
 
 
 class OldFeed(Row, frozen=True):
-    """A feed and the publication time of its oldest item."""
+    """A feed (an append-only stream of JSON documents), with the time of its oldest item."""
 
     feed: int
     name: str

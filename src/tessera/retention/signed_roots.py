@@ -20,7 +20,7 @@ _DASH: Final = "\u2014"
 
 
 class Root(Struct, frozen=True):
-    """The contents of a signed root: the tree's name, its number of leaves and its root hash."""
+    """A snapshot of a Merkle tree for signing: its name, number of leaves and root hash."""
 
     origin: str
     size: int

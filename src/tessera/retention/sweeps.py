@@ -73,8 +73,7 @@ class RetentionPeriods:
 def periods(tx: Transaction) -> RetentionPeriods:
     """Load all retention periods.
 
-    Transcripts are kept for 30 days by default. That default is included only if the store has transcripts,
-    which avoids needless scans.
+    If the store has any transcripts, the result also includes their default period of 30 days.
     """
     defaults = [_TRANSCRIPTS_DEFAULT] if tx.one("last_task_with_transcript").value else []
     return RetentionPeriods([*defaults, *tx.all("retention_terms")])
@@ -108,9 +107,10 @@ def next_sweep(tx: Transaction) -> Sweep | None:
 
 
 def save_progress(tx: Transaction, sweep: Sweep, place: str, removed: int, *, is_finished: bool) -> None:
-    """Save the position of a scan for expired data, and schedule the scan's next run.
+    """Save the cursor of a recurring scan for expired data, and schedule its next page.
 
-    The next run is due immediately, or after a delay if `is_finished` is true.
+    Set `is_finished` if the scan has caught up. It then sleeps for a while before looking for newly expired
+    data. Otherwise the next page is due immediately.
     """
     sleep_us = REMOVAL_CHECK_SECONDS * SECOND_US if is_finished else 0
     tx.write(

@@ -106,7 +106,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove the outputs of a queue's expired tasks, one page of tasks per call.
+    """Delete the outputs of tasks that are past their retention period, one page of tasks per call.
 
     An output is kept if another task may still need it. The tasks and their receipts are always kept.
     """
@@ -146,10 +146,10 @@ def expired_page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, b
 
 
 def _within_family(root: EndedTask) -> str:
-    """Return the cursor at which `remove_tasks` continues to remove the descendants of `root`.
+    """Return a scan cursor that means "the task `root` is partly deleted, so continue there".
 
-    A task with many descendants takes several transactions to remove. The cursor starts with `+`, which tells
-    the next transaction that the descendants were already found to be removable.
+    A task with many descendants takes several transactions to delete. This special cursor lets the next
+    transaction skip checking again that all of the descendants may be deleted.
     """
     return f"+{root.serial - 1}"
 
@@ -194,14 +194,12 @@ def _descendants(tx: Transaction, parent: EndedTask, limit: int) -> list[EndedTa
 def _save_receipts(
     receipts: ReceiptWriter, to_remove: Sequence[EndedTask], results: Sequence[KeptResult]
 ) -> list[str]:
-    """Add the receipts of the tasks in `to_remove` to the Merkle tree.
+    """Add a receipt (result hash) to the Merkle tree for each result of the tasks in `to_remove`.
 
-    Each result gets one leaf. A task that did not end with a result, such as a cancelled task, gets an extra
-    leaf for its final state.
+    If a task ended without a result, for example by cancellation, its final state is added too.
 
-    A result whose output was removed earlier already has a leaf, and is skipped. Return the ids of the tasks
-    with such results. The caller must update the date stored with those leaves to the day when the task
-    itself is removed.
+    Results whose outputs were deleted earlier are already in the tree, and are skipped. Return the ids of
+    their tasks, so that the caller can record today as the day on which those tasks were removed.
     """
     by_task: dict[int, list[KeptResult]] = {}
     for result in results:
@@ -233,7 +231,11 @@ def _add_receipt(receipts: ReceiptWriter, task: EndedTask, result: KeptResult) -
 
 
 def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:
-    """Update the remaining tasks that were linked to the removed tasks, such as dependents and successors."""
+    """Remove the references that surviving tasks hold to deleted tasks.
+
+    For example, a task's count of dependencies is reduced, and a retry stops pointing at the deleted task
+    that it replaced.
+    """
     if not neighbours:
         return
     tx.save_all("unlink_task", neighbours)

@@ -12,7 +12,10 @@ from tessera.storage.port import Transaction
 
 
 def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Remove the transcripts of one page of a queue's expired tasks. Return the number of those tasks."""
+    """Delete a batch of transcripts that are past their retention period in one queue.
+
+    Return the number of tasks whose transcripts were deleted.
+    """
     page, place, is_finished = expired_page(tx, sweep)
     candidates = json_text([task.serial for task in page])
     serials = [row.value for row in tx.all("tasks_with_transcripts", serials=candidates)] if page else []

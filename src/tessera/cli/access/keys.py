@@ -87,10 +87,10 @@ def revoke(store: Tessera, emit: Any, key_id: str) -> None:
 
 @click.group()
 def approvals() -> None:
-    """Approve API keys for tasks that publish or deploy.
+    """Authorize the creation of API keys that may publish or deploy.
 
-    Such a key is issued with `--effect public`, and needs a single-use approval token from `tessera approvals
-    issue`.
+    Creating a key with `--effect public` takes two steps. First, `tessera approvals issue` prints a
+    single-use token. Then you pass that token to `tessera keys issue --approval`.
 
     To approve an agent's branch, use `tessera review` instead.
 

@@ -35,10 +35,9 @@ class _Answer(options.Document):
     """The click parameter type for the answer to a question: JSON, or an unquoted word."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Parse `value` as JSON.
+        """Parse `value` as JSON, or keep it as a `_Word` if it is unquoted text such as `allow`.
 
-        If parsing fails and `value` starts with a letter, return a `_Word` instead of raising an error.
-        `resolve` later checks that word against the question's choices.
+        Invalid JSON that does not start with a letter raises `BadParameter`.
         """
         try:
             return super().convert(value, param, ctx)

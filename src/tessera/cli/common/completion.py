@@ -24,8 +24,8 @@ def queues(store: Tessera, _prefix: str) -> Iterable[tuple[str, str | None]]:
 def tasks(store: Tessera, prefix: str) -> Iterable[tuple[str, str | None]]:
     """Return task ids to suggest, each with the task's state and title as its description.
 
-    Reads pages of tasks, newest first, until an id starts with `prefix` or the search limit is reached.
-    Returns the whole last page, which the caller must filter by `prefix`.
+    Searches the tasks one page at a time, newest first, and returns the first page that has an id starting
+    with `prefix`. The result can include ids that do not match, so the caller must filter it.
     """
     page = store.find_tasks(limit=PAGE_MAX)
     for _ in range(TASKS_SCANNED_MAX // PAGE_MAX - 1):

@@ -136,7 +136,8 @@ def opened(
 def _require_store(url: str, *, of_agents: bool) -> None:
     """Raise `NotFound` if the store's file is missing.
 
-    If the store is meant for a swarm of coding agents, the error suggests running `tessera up`.
+    The error suggests running `tessera up` if `of_agents` is true, or if the missing file is a `tessera.db`
+    next to a `swarm.toml`.
     """
     from tessera.app import existing
     from tessera.core.store_urls import file_of
@@ -281,10 +282,10 @@ class Document(click.ParamType[Any]):
 
 
 class Documents(Document):
-    """A click parameter type that reads a list of JSON documents from `file`, `@file` or `-`.
+    """A click parameter type for a file that holds JSON Lines or a JSON array.
 
-    The documents may follow one another or form an array. `limit` is the most that one request may hold. At
-    most `limit + 1` are read, which is enough to tell that the file has too many.
+    The value is a path, optionally prefixed with `@`, or `-` for standard input. Reading stops after `limit +
+    1` documents, which is enough to tell that the file has more than `limit`.
     """
 
     name = "file"

@@ -41,8 +41,8 @@ def expand(store: Tessera, prefix: str) -> str:
 
     If `prefix` is already a full id, or matches no task, it is returned unchanged.
 
-    Raise `NotFound`, listing the candidates, if several tasks match. A prefix that ends in the middle of a
-    number is rejected too, so that `job-1` never selects `job-10`. That rule does not apply to generated ids.
+    Raise `NotFound`, listing the candidates, if several tasks match. For ids that users chose, also raise
+    `NotFound` if `prefix` ends in the middle of a number, so that `job-1` never selects `job-10`.
     """
     if not is_unknown(store, prefix):
         return prefix

@@ -31,7 +31,7 @@ def feeds() -> None:
 @options.prints
 @options.takes_store
 def list_feeds(store: Tessera, emit: Any, **page: Any) -> None:
-    """List feeds, each with the cursor of its latest item.
+    """List feeds (append-only streams of JSON documents).
 
     \b
     Example:

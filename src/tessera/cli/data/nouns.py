@@ -67,8 +67,8 @@ def search(store: Tessera, emit: Any, query: str, among: str | None, bucket: str
 def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
     """Show the metadata and versions of a document or file.
 
-    REF is a reference printed by `tessera nouns search`: the name of a record store or bucket, a slash, and a
-    key.
+    REF has the form NAME/KEY, where NAME is the record store or bucket that holds the document or file.
+    Search results show the REF of each match.
 
     \b
     Example:
@@ -90,8 +90,8 @@ def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
 def read(store: Tessera, emit: Any, ref: str, first: int, length: int, **selector: Any) -> None:
     """Print part of the text of a stored document or file.
 
-    REF is a reference printed by `tessera nouns search`. The text is read as UTF-8. For other encodings, use
-    `tessera objects get`.
+    REF has the form NAME/KEY, where NAME is the record store or bucket that holds the document or file. The
+    text is read as UTF-8. For other encodings, use `tessera objects get`.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Terminal output for the search commands `tessera nouns` and `tessera reflex`."""
+"""Terminal output for searches of stored documents, files and saved advice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The `notes`, `questions` and `instructions` commands, which pass information between workers and users."""
+"""Commands for notes on tasks, questions from workers, and instructions for a queue's workers."""
 
 from __future__ import annotations
 

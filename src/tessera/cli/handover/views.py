@@ -110,9 +110,9 @@ def _queue_instructions(answer: models.QueueInstructions) -> Renderable:
 
 
 def facts(answer: models.Handover) -> dict[str, str | None]:
-    """Format the information that a task's next worker receives, as text keyed by label.
+    """Format what a worker is told when it takes over a task. Return the text keyed by label.
 
-    This covers instructions, notes, questions, the last attempt's progress and the checkpoint.
+    The labels are `instructions`, `notes`, `questions`, `last attempt` and `checkpoint`.
     """
     progress = answer.progress
     return {

@@ -281,7 +281,8 @@ def park(store: Tessera, emit: Any, task_id: str, fencing_token: int, reason: st
 def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None) -> None:
     """Provide the input that a parked task is waiting for.
 
-    INPUT is JSON, @FILE, or - for standard input.
+    INPUT is JSON, @FILE, or - for standard input. A task can be parked several times. To avoid answering a
+    later question by mistake, say which one you mean: --park 1 is the task's first.
 
     \b
     Example:

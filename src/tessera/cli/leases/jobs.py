@@ -68,8 +68,8 @@ def update(store: Tessera, emit: Any, job_id: str, **changes: Any) -> None:
     status when, for example, the task is cancelled or its lease expires. If the job then gets no update for
     an hour, it becomes `incomplete`. You can still record its cost after that.
 
-    If you mark a job as cancelled while its task is still leased, the attempt fails, as with `tessera submit
-    --failed`.
+    Setting --status cancelled while a worker still holds the job's task also fails that worker's attempt, as
+    `tessera submit --failed` would.
 
     \b
     Example:

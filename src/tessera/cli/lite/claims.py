@@ -47,10 +47,10 @@ _claim_options = options.combined(
 @options.prints
 @options.takes_store
 def claim_next(store: Tessera, emit: Any, queue: str, **attempt: Any) -> None:
-    """Claim the next task in a workspace's queue.
+    """Claim the next task in a queue whose claims can be audited.
 
-    Prints the task and its lease. Each claim is written to an append-only log, and the output includes the
-    log entry as proof that this agent asked first.
+    The claim is written to an append-only log, where outsiders can check that the task went to the first
+    agent that asked for it. Prints the task, its lease and the log entry.
 
     Exits with status 1 if the claim is rejected, and with status 0 if there are no tasks.
 

@@ -76,7 +76,7 @@ def show(store: Tessera, emit: Any, workspace_id: str) -> None:
 
 @click.group()
 def role() -> None:
-    """Create and update a workspace's roles.
+    """Create and update roles, which decide who may claim which tasks.
 
     \b
     Example:
@@ -111,8 +111,8 @@ def role() -> None:
 def define_role(store: Tessera, emit: Any, workspace_id: str, role_id: str, name: str, **given: Any) -> None:
     """Create or update a role. ROLE must start with role_.
 
-    An agent can claim a task only if it has the role that the task requires. Each role has a topic, which is
-    the ordered log that records those claims. The topic cannot be changed later.
+    An agent can claim a task only if it has the role that the task requires. All claims made in a role are
+    recorded in one ordered log, called the role's topic. The topic cannot be changed later.
 
     \b
     Example:
@@ -123,7 +123,7 @@ def define_role(store: Tessera, emit: Any, workspace_id: str, role_id: str, name
 
 @click.group()
 def queue() -> None:
-    """Assign a queue to a workspace.
+    """Assign a queue to a tenant (called a workspace).
 
     \b
     Example:
@@ -137,7 +137,7 @@ def queue() -> None:
 @options.prints
 @options.takes_store
 def assign(store: Tessera, emit: Any, workspace_id: str, queue: str) -> None:
-    """Permanently assign a queue to a workspace.
+    """Permanently assign a queue to a tenant (called a workspace).
 
     The queue must never have contained a task.
 
@@ -151,7 +151,7 @@ def assign(store: Tessera, emit: Any, workspace_id: str, queue: str) -> None:
 
 @click.group()
 def agent() -> None:
-    """Create and update a workspace's agents.
+    """Register and update the agents that may claim a tenant's tasks.
 
     \b
     Example:

@@ -63,12 +63,12 @@ def verify(store: Tessera, emit: Any, topic_id: str | None, mirror: str | None) 
 def export(store: Tessera, role_id: str, workspace_id: str | None, after: int, claims: bool) -> None:
     """Export a log of task claims as JSON Lines, for an audit.
 
-    Each role (see `tessera lite role`) has a log that records its agents' requests for tasks. This command
-    prints the entries in ROLE's log. They have the format used by Hedera, a public ledger that can host such
-    logs.
+    When an agent asks for a task, the request is appended to a log. There is one log for each role (a group
+    of agents, such as role_writer). This command prints ROLE's log, in the message format of the Hedera
+    public ledger.
 
-    With --claims, the command prints the store's own record of those claims instead. To check the two exports
-    against each other, use the script from `tessera lite verifier`.
+    With --claims, the command instead prints the claims as Tessera's database recorded them. To check that
+    the database agrees with the log, pass both exports to the script from `tessera lite verifier`.
 
     \b
     Example:
@@ -143,7 +143,7 @@ def topic(store: Tessera, emit: Any) -> None:
     """Create a log for task claims on the Hedera public ledger.
 
     Hedera calls such an ordered log a topic. Pass the new topic's id to `tessera lite role define --topic`.
-    Writing to the topic requires its Hedera submit key.
+    Only authorized Hedera keys can write to the topic.
 
     \b
     Example:

@@ -79,7 +79,7 @@ def no_tasks(response: models.NoTasks) -> Renderable:
 
 @view
 def missed(response: models.Missed) -> Renderable:
-    """Report that the requested task could not be claimed, and when to retry."""
+    """Report that the requested task is unavailable, and say how long to wait before retrying."""
     return Text(f"{response.task_id} is not available. Try again in {response.retry_after_seconds} s.")
 
 
@@ -114,7 +114,7 @@ def claims(response: models.Claims) -> Renderable:
 
 @view
 def recovered(response: models.Recovered) -> Renderable:
-    """Render how many interrupted task claims `tessera lite recover` finished, by outcome."""
+    """Render the totals of `tessera lite recover`, which finishes interrupted attempts to claim tasks."""
     ended = f"{response.claimed} claimed, {response.missed} missed, {response.void} void"
     return Text(f"{ended}; {response.verified} proofs verified")
 

@@ -92,7 +92,8 @@ def verify(
 
         if roots:
             raise click.UsageError(
-                "--root cannot be combined with COMMIT: omit COMMIT to check the store against a saved root"
+                "--root cannot be combined with COMMIT: --root checks the store, and COMMIT checks git "
+                "history. Run the two checks separately"
             )
         source = click.get_current_context().get_parameter_source("url")
         compares = receipts or source is click.core.ParameterSource.COMMANDLINE
@@ -137,8 +138,8 @@ def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
 def restore(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     """Restore a store from a backup.
 
-    Releases all leases. New fencing tokens and event numbers will be higher than any that were issued after
-    the backup was made. Workers that still hold an old token are rejected.
+    Releases all leases, and rejects workers that still hold an old fencing token. Fencing tokens and event
+    numbers jump far ahead, so that numbers issued between the backup and the restore are not reused.
 
     \b
     Example:

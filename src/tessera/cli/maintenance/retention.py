@@ -74,9 +74,9 @@ def set_(
 ) -> None:
     """Set a retention period.
 
-    The first argument is a type of data from the table below. NAME says which queue, feed, record store or
-    bucket the period applies to. Use '*' as NAME to set the default. DAYS is the number of days to keep the
-    data, or `forever`.
+    The first argument is the type of data. NAME says whose data the period applies to, such as a queue's
+    name; the table below shows what to name for each type. Use '*' as NAME to set the default. DAYS is the
+    number of days to keep the data, or `forever`.
 
     If some existing data is older than the new period, the command shows how much would be removed and asks
     for confirmation.
@@ -145,7 +145,7 @@ def root(store: Tessera) -> None:
     signed_root = store.retention().signed_root
     if signed_root is None:
         raise click.ClickException(
-            "there is no signed root yet: it is created when retention first removes a task"
+            "there is no signed hash to print, because retention has not removed any tasks yet"
         )
     click.echo(signed_root, nl=False)
 
@@ -185,8 +185,8 @@ def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -
     proved = store.removed_task(task_id, leaves)
     if proved.signed_root.splitlines()[2] != digest:
         raise click.ClickException(
-            "--root: the receipts do not match that root. Either the file is from another store, "
-            "or the receipts have changed"
+            "--root: the hash in that file does not match this store's record of removed tasks. "
+            "Either the file is from another store, or the record has been altered"
         )
     emit(proved)
 

@@ -1,4 +1,4 @@
-"""Terminal output for retention periods and the receipts of removed tasks."""
+"""Terminal output for the `tessera retention` commands, which delete old data."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def removed(response: models.Removed) -> Renderable:
 
 @view
 def removed_task(response: models.RemovedTaskView) -> Renderable:
-    """Show a removed task and a table of its receipts."""
+    """Show a deleted task and the receipts (result hashes) that were kept for it."""
     rows = (
         (receipt.fencing_token, receipt.state, text_layout.moment(receipt.at), receipt.sha256, receipt.leaf)
         for receipt in response.receipts

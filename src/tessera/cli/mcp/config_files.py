@@ -102,7 +102,10 @@ def _codex(path: Path, name: str, entry: Entry | None) -> str:
     except tomllib.TOMLDecodeError:
         is_right = False
     if not is_right:
-        raise InvalidRequest(f"{path} defines {_TABLE} in an unsupported format; edit it by hand")
+        raise InvalidRequest(
+            f"{path} defines {_TABLE} in an unsupported format: rewrite each server as its own "
+            f"[{_TABLE}.NAME] table, then try again"
+        )
     return written
 
 

@@ -26,9 +26,9 @@ log = logging.getLogger("tessera.mcp")
 def serve(url: str, key: str | None, form: tool_server.Form, *, held: bool = False) -> None:
     """Serve Tessera's MCP tools over stdin and stdout, until stdin is closed.
 
-    `form` selects the set of tools, and whether they are the compact versions. Set `held` if a worker has
-    already claimed a task for the agent. The tools that claim tasks, submit results and answer questions are
-    then omitted.
+    `form` selects which tools to offer, and whether to use their shorter definitions, which cost fewer
+    tokens. Set `held` if the agent has already been given a task. The agent then gets no tools for claiming
+    tasks, submitting results or answering questions.
     """
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     asyncio.run(_serve(url, key, form, held))

@@ -116,8 +116,9 @@ def sent(
 def _check_recipient(mail: Mail, sender: str, to: str) -> None:
     """Raise `UsageError` if `tessera message sent --to` was given an address instead of an agent id.
 
-    The option filters by id. An address such as `dev4.reviewer` would give an empty list, as if nothing had
-    been sent to that agent. An unknown id only causes a warning.
+    An agent has a permanent id and an address (such as `dev4.reviewer`) that can change. `--to` matches only
+    ids, so an address would silently match nothing. If `to` is neither a known id nor an address, only print
+    a warning.
     """
     from tessera.messages.errors import AmbiguousAgent
 

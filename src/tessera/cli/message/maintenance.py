@@ -76,8 +76,9 @@ def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
 def migrate_ids(mail: Mail, emit: Any) -> None:
     """Assign a permanent id to each agent that lacks one.
 
-    The id is built from the agent's host and original name, as in dev3.builder. If a retired agent and an
-    active agent would get the same id, the retired agent gets a new UUIDv7 instead.
+    An agent's address can change, but its id never does. The new id is the address that the agent was created
+    with, such as dev3.builder. If a retired agent and an active agent would get the same id, the retired
+    agent gets a new UUIDv7 instead.
 
     \b
     Example:

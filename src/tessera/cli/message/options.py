@@ -90,15 +90,17 @@ def _default_catalog() -> str:
 def actor(as_: str | None) -> str:
     """Return the agent on whose behalf the command runs.
 
-    This is the address given by `--as` or TESSERA_AGENT. The fallback is the environment variable ST_AGENT,
-    which holds an agent's id instead of its address.
+    This is `as_`, an address such as `dev3.builder` from `--as` or TESSERA_AGENT. If `as_` is empty, use the
+    permanent agent id in the ST_AGENT environment variable.
     """
     if as_:
         return as_
     if exact := os.environ.get("ST_AGENT"):
         return agent_id(exact)
     ctx = click.get_current_context()
-    raise click.UsageError("no agent specified: pass --as ADDRESS, or set TESSERA_AGENT or ST_AGENT", ctx)
+    raise click.UsageError(
+        "no agent specified: pass --as ADDRESS, or set TESSERA_AGENT to an address or ST_AGENT to an id", ctx
+    )
 
 
 def subject(address: str | None, id_: str | None, as_: str | None) -> str:

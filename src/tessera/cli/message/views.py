@@ -23,7 +23,8 @@ def certain_count(history: json_rows.SentMessages) -> int:
     """
     if isinstance(history.coverage, json_rows.Unavailable):
         raise IncompleteCoverage(
-            "cannot count sent messages: no ledger of this agent's sent messages has been started"
+            "cannot count sent messages: this agent has no sent-message history yet. "
+            "Tessera starts recording one when the agent first sends a message"
         )
     if isinstance(history.coverage, json_rows.Partial):
         raise IncompleteCoverage(

@@ -39,9 +39,9 @@ def counts(store: Tessera, emit: Any, recount: bool) -> None:
 
 
 def _mention_delayed(store: Tessera) -> None:
-    """Print a hint for each queue that has tasks in the `ready` state, none of which can start yet.
+    """Print a hint for each queue whose queued tasks are all being held back.
 
-    A retry backoff, a delay or a limit can keep a ready task from being claimed.
+    A task counts as `ready` even while a retry backoff, a delay or a limit keeps it from being claimed.
     """
     for name, queue in store.health().queues.items():
         if queue.ready and queue.oldest_ready_age_seconds is None:
@@ -126,8 +126,8 @@ def reap(store: Tessera, emit: Any) -> None:
 def workers(store: Tessera, emit: Any) -> None:
     """Show each worker's tasks, and workers that lost a lease.
 
-    A worker with no task is listed if its lease expired in the last hour. `tessera stats` also lists idle
-    workers, and shows how fast each one is.
+    A worker whose lease expired in the last hour is listed too, because it may have crashed. To see idle
+    workers and each worker's speed, use `tessera stats`.
 
     \b
     Example:

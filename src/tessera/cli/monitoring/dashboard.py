@@ -49,7 +49,10 @@ class Problem(Struct, frozen=True):
 
 
 class Status(Struct, frozen=True):
-    """The output of `tessera status --json`. The `dead` counts exclude requeued and dismissed tasks."""
+    """The output of `tessera status --json`.
+
+    The `dead` counts leave out failed tasks that a user has already retried or chosen not to retry.
+    """
 
     as_of: str
     attention: list[Problem]
@@ -61,8 +64,8 @@ class Status(Struct, frozen=True):
 class Row(Struct, frozen=True):
     """A dashboard row.
 
-    Besides its cells, it names the queue, task, question or session that it shows. Keyboard shortcuts act on
-    that item.
+    Besides its text, a row holds the id of the queue, task, question or session that it describes, so that
+    keyboard shortcuts can act on the selected row.
     """
 
     id: str  # stays the same across refreshes
@@ -195,8 +198,9 @@ def _killed(root: Path | None) -> Iterator[Row]:
 def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.Question], bool]:
     """Return the open questions as `(ordinary, blockers, has_more)`.
 
-    `ordinary` questions need an answer from a person. `blockers` only record that a problem, such as a failed
-    dependency, is holding up a task. `has_more` is True if some open questions were not read.
+    `ordinary` holds the questions that a person must answer. `blockers` holds notices that a task is blocked,
+    for example by a failed dependency; Tessera stores these notices as questions too. `has_more` is True if
+    some open questions were not read.
     """
     page = store.questions(open=True, limit=ROWS_MAX)
     found, has_more = page.questions, page.next is not None
@@ -207,7 +211,7 @@ def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.
 
 
 def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> Row:
-    """Return the row for all tasks that one failed task blocks."""
+    """Return a dashboard row that reports a failed task and the tasks that it is blocking."""
     first, command = blockage.question, f"tessera {shlex.join(blockage.fix)}"
     text = _short(summarize(store, blockage))
     return Row(
@@ -220,11 +224,10 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
 
 
 def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
-    """Yield one row for each kind of problem that blocks tasks in a queue.
+    """Yield dashboard rows for blocked tasks, grouped by queue and by type of problem.
 
-    Most of these rows are only informational, because the tasks resume once the problem is fixed. If the
-    tests already fail on the target branch, the row also lets the user answer a question about how to
-    proceed.
+    Most rows need no answer, because the tasks resume once the problem is fixed. The exception is the row for
+    failing tests on the target branch, where the user can answer how to proceed.
     """
     groups: dict[tuple[str, blockers.Kind | None], list[models.Question]] = {}
     for question in questions:
@@ -299,8 +302,8 @@ def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
 def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Row]:
     """Yield rows for live agent sessions that have no task.
 
-    If `waiting` is true, yield only the sessions that are waiting for the user. Otherwise, yield only the
-    remaining sessions.
+    With `waiting=True`, yield the sessions that need input from the user. With `waiting=False`, yield the
+    sessions that are simply idle.
     """
     for entry in idle:
         name = entry.name
@@ -364,7 +367,7 @@ def _queues(
 ) -> list[Row]:
     """Return one row per queue, starting with the queue that has the most unfinished tasks.
 
-    The internal queue for agents' budgets and account limits always comes last.
+    Tessera's internal queue, which tracks the agents' budgets, always comes last.
     """
     cost = {each.name: each.cost_usd for each in costs.queues}
     backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}

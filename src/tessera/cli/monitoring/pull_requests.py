@@ -66,8 +66,8 @@ def _links(
 
 
 def _may_have_one(landing: models.TaskView) -> bool:
-    """Return False if the merge task `landing` is too new to have a pull request.
+    """Return True if the merge task `landing` may already have a pull request.
 
-    That is the case if it is the first merge task for its branch and has never been claimed.
+    This is True once a worker has claimed the task, or if the branch had an earlier merge task.
     """
     return bool(landing.attempts or landing.requeued_from or user_task_id(landing) != landing.brief["task"])

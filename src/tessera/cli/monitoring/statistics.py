@@ -71,9 +71,9 @@ def _day_before(time: str) -> str:
 
 
 def _count_history(store: Tessera, progress: float) -> bool:
-    """Add a batch of unprocessed past events to the store's statistics, and print the progress.
+    """Update the store's statistics with one batch of past events, and print the progress.
 
-    Return False if the caller is not allowed to update the statistics.
+    Return False if the API key is not allowed to update the statistics.
     """
     try:
         more = store.update_statistics().more

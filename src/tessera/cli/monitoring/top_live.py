@@ -73,8 +73,9 @@ class LiveView:
     def _watch(self) -> Callable[[], None] | None:
         """Refresh the dashboard and handle key presses. Return None when the user quits.
 
-        Some actions, such as answering a question, need the terminal's normal screen. For those, close the
-        dashboard and return a function that performs the action.
+        If the user picks an action that cannot run inside the dashboard, such as answering a question, this
+        method closes the dashboard and returns a function. The caller runs that function to perform the
+        action.
         """
         with self._console.screen(), Keys(sys.stdin.fileno()) as keys:
             size: ConsoleDimensions | None = None  # the size that was last drawn
@@ -101,18 +102,18 @@ class LiveView:
 
     @property
     def _session(self) -> str:
-        """The session name or task id that the `o` (open) key acts on in the selected row.
+        """The agent session or task that pressing `o` (open) would open for the selected row.
 
-        The string is empty if there is nothing to open.
+        The value is a session name or a task id. It is empty if there is nothing to open.
         """
         return "" if self._root is None else self._row.session or self._row.task_id
 
     @property
     def _may_pause(self) -> bool:
-        """True if the selected row has a queue that can be paused or resumed.
+        """True if the user may pause or resume the queue named in the selected row.
 
-        The internal queue for budget approvals cannot be paused here. Pausing it would look like a way to
-        stop the agents, but they would keep running.
+        Tessera's internal queue for budget approvals cannot be paused here. Users might expect that to stop
+        their coding agents, and it would not.
         """
         queue = self._row.queue
         return queue in self._dashboard.paused or queue not in ("", approvals.QUEUE)
@@ -134,9 +135,10 @@ class LiveView:
     def _keep_selection(self) -> None:
         """Choose which row is selected after a refresh.
 
-        The same row normally stays selected. If that row is gone, its replacement at the same position is
-        selected. Until the user moves the selection, it jumps from rows that need no action to the first
-        question. The selection never changes while a task's details are open.
+        The same row normally stays selected. If that row is gone, the row now at its position is selected.
+
+        If the user has not moved the selection yet and the selected row needs no action, the topmost row with
+        an open question is selected instead. The selection never changes while a task's details are open.
         """
         rows, old = self._dashboard.rows, self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]

@@ -1,4 +1,4 @@
-"""Views of limits and pauses."""
+"""Terminal output for concurrency limits, rate limits and pauses."""
 
 from __future__ import annotations
 

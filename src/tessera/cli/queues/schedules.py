@@ -90,8 +90,8 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
     """Create a schedule or change its settings.
 
     An existing schedule keeps the settings that you omit. Scheduled tasks are created only while `tessera
-    serve` or `tessera work` is running. Without either, run `tessera reap` regularly to create the tasks that
-    are due.
+    serve` or `tessera work` is running. Without either, run `tessera reap` regularly: it performs all timed
+    work once, which includes enqueueing scheduled tasks that are due.
 
     \b
     Example:
@@ -119,7 +119,7 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
 
 
 def _is_reaped(store: Tessera) -> bool:
-    """Return True if the reaper, the background job that also creates scheduled tasks, ran recently."""
+    """Return True if the background job that enqueues scheduled tasks (the reaper) ran recently."""
     from tessera.core.timestamps import instant_us
 
     health = store.health()
@@ -176,7 +176,7 @@ def resume(store: Tessera, emit: Any, name: str) -> None:
 @options.prints
 @options.takes_store
 def run(store: Tessera, emit: Any, name: str) -> None:
-    """Create a task now and print its id.
+    """Enqueue a schedule's task now, and print the task's id.
 
     The regular runs are not affected. If the schedule has `--overlap skip` and its previous task is
     unfinished, no task is created. The previous task's id is printed instead.

@@ -131,9 +131,9 @@ def of_task(store: Tessera, task_id: str) -> Pending:
 
 
 def of_question(store: Tessera, asked: Question) -> Pending:
-    """Load the review for `asked`, a question that asks a person to review a branch.
+    """Load the branch review that the question `asked` refers to.
 
-    Raise `NotFound` if a newer diff has replaced that review.
+    Raise `NotFound` if the review is out of date because the branch has changed since.
     """
     review = review_in(store.handover(asked.task_id).checkpoint)
     if review is None or questions.schema_for(review) != asked.answer_schema:

@@ -24,7 +24,7 @@ _EFFECTS: Final = {
 
 
 class Row(NamedTuple):
-    """A line of output. If it shows code, `file` and `line` say where a comment on it belongs."""
+    """A line of the review display. For a line of code, `file` and `line` give its source location."""
 
     parts: tuple[tuple[str, str], ...]  # each text with its style
     file: str = ""

@@ -19,8 +19,8 @@ TIMEOUT_SECONDS = 0.5  # a hung wake service delays each scrape by this long
 def wake_gauges() -> Iterator[Gauge]:
     """Yield the metrics of the wake service, which delivers prompts to idle agents.
 
-    If the service's socket does not exist, yield nothing. If the service does not respond, yield only
-    `tessera_wake_up`.
+    If the service's socket does not exist, yield nothing. If the service does not respond, yield only its
+    availability gauge, with the value 0.
     """
     path = socket_path()
     if not path.exists():

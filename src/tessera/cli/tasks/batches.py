@@ -94,8 +94,8 @@ def enqueue_batch(
     depends_on, delay_seconds and traceparent. To depend on an earlier task in the file, put its task_id in
     depends_on. In CSV, all other columns become the brief.
 
-    A JSON object with a brief may also have title, unique_key, uses (resources), alone (locks) and
-    cancel_after_seconds. See `tessera enqueue --help` for their meaning.
+    A JSON object with a brief may also have the fields `title`, `unique_key`, `uses` (a list of resources),
+    `alone` (a list of locks) and `cancel_after_seconds`. See `tessera enqueue --help` for their meaning.
 
     --queue, --kind and --effect set defaults for tasks that omit those fields. If you pass any of these
     options, a JSON object may also omit its brief. Its other keys then become the brief, as in CSV.

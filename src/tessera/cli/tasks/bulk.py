@@ -51,11 +51,11 @@ def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool
     """Run failed tasks again.
 
     Pass task ids or the name of one queue, or use the filters. Without any of these, the command retries
-    every dead (permanently failed) task that has not been retried or dismissed. `--state cancelled` selects
-    cancelled tasks instead.
+    every dead (permanently failed) task, except those that you already retried or chose to ignore with
+    `tessera tasks dismiss`. `--state cancelled` selects cancelled tasks instead.
 
-    Retrying requeues a task: a new task with a new id replaces it. In a terminal, the command asks for
-    confirmation unless you name tasks.
+    Each retry is a new task with a new id, which replaces the failed task. In a terminal, the command asks
+    for confirmation unless you name tasks.
 
     `tessera retry` exits 1 if a task that you named was skipped.
 
@@ -196,7 +196,7 @@ def _change(
     yes: bool,
     **filters: Any,
 ) -> None:
-    """Apply an action to the named tasks, or to those that match the filters, and print the result."""
+    """Run a bulk command such as cancel on the tasks selected by id or filter, and print the result."""
     filters = options.given(**filters)
     result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None
     may_be_queue = action == "requeue" and len(task_ids) == 1 and (result is None or result.passed_over)
@@ -241,7 +241,7 @@ def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], resu
 
 
 def _merged(first: Any, second: Any) -> Any:
-    """Combine the results of two batches of one bulk change: add their counts, and join their collections."""
+    """Merge the results of two batches into one, by adding counts and concatenating collections."""
     from msgspec import structs
 
     fields = structs.asdict(first)

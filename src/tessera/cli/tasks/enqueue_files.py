@@ -113,8 +113,8 @@ def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) 
     `stored` is the number of tasks that an earlier run already stored. Those tasks are skipped. If this run
     is interrupted, print how to resume it.
 
-    A task without an id gets one made from `run` and the task's position in the file. A resumed run generates
-    the same ids, so resending a batch creates no duplicates.
+    A task without an id gets a generated id: the prefix `run` plus the task's position in the file. A resumed
+    run generates the same ids, so resending a batch creates no duplicates.
     """
     place = ""
     try:

@@ -67,10 +67,10 @@ class HistoryReader:
         self._incomplete: str | None = None
 
     def read(self, related: Sequence[models.TaskView]) -> tuple[TaskHistory, list[Entry]]:
-        """Read the history entries that earlier calls have not returned.
+        """Return the history entries that are new since this method was last called.
 
-        Return `(history, others)`. `history` covers the task that this reader was created for, including its
-        retries with `tessera retry`. `others` holds the entries of the tasks in `related`.
+        The result is `(history, others)`. `history` covers this reader's task and any tasks that `tessera
+        retry` created to replace it. `others` holds the entries of the tasks in `related`.
         """
         own = self._lineage()
         latest, own_ids = own[-1], {task.task_id for task in own}
@@ -89,7 +89,7 @@ class HistoryReader:
         ), others
 
     def _lineage(self) -> list[models.TaskView]:
-        """Return this task and all tasks linked to it by requeues, oldest first.
+        """Return this reader's task together with its earlier and later retries, oldest first.
 
         A requeue replaces a task with a new one. This follows the chain in both directions.
         """
@@ -138,7 +138,8 @@ class HistoryReader:
     def _events(self, tasks: list[models.TaskView]) -> Iterator[Entry]:
         """Yield history entries for `tasks` from the event log.
 
-        The scan continues where the previous call stopped. It ends at the latest `updated_at` of the tasks.
+        Each call reads the log from where the previous call stopped, up to the time when any of `tasks` last
+        changed.
         """
         task_ids, until = {task.task_id for task in tasks}, max(task.updated_at for task in tasks)
         try:

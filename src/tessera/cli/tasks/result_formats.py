@@ -109,8 +109,8 @@ def _cells(result: TaskResult, outputs: dict[str, None], briefs: dict[str, None]
 def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
     """Convert a JSON document to CSV cells, and return `(whole, cells)`.
 
-    An object is split into `cells`, one for each name in `fields`. A document that is not an object, or that
-    has other keys, goes into the single cell `whole` instead. Unused cells are empty.
+    If `document` is an object and all of its keys are in `fields`, `cells` has one value per field and
+    `whole` is empty. Otherwise `whole` holds the entire document and all `cells` are empty.
     """
     if isinstance(document, dict) and document.keys() <= fields.keys():
         return "", [_cell(document.get(name)) for name in fields]

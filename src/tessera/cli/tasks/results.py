@@ -107,9 +107,9 @@ def _results(
 def _tasks(
     store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
 ) -> Iterator[tuple[TaskView, TaskLine | None]]:
-    """Yield each task together with its entry from `store.overview`.
+    """Yield each task together with its summary row from `store.overview`.
 
-    `store.tasks` and `store.overview` paginate identically, so one cursor is used for both.
+    Both listings return tasks in the same order, so they share one pagination cursor.
     """
     for state in states:
         after: str | None = None

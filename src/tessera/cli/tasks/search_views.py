@@ -90,7 +90,7 @@ def edited(answer: models.Edited) -> Renderable:
 
 @view
 def undone(answer: models.Undone) -> Renderable:
-    """Summarize what an undo changed."""
+    """Summarize the result of undoing a bulk change to tasks, such as a requeue or a cancel."""
     parts = (
         (len(answer.cancelled), "cancelled"),
         (len(answer.requeued), "requeued"),

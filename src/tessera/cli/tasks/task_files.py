@@ -42,9 +42,10 @@ class TaskFile:
     ) -> None:
         """Wrap an open file of tasks.
 
-        `defaults` has the values for fields that a task omits. In CSV written by `tessera results`, cells
-        that look like formulas start with an apostrophe. That apostrophe is removed when reading, unless
-        `raw` is set.
+        `defaults` has the values for fields that a task omits.
+
+        `raw` matters only for CSV written by `tessera results`, which escapes spreadsheet formulas with a
+        leading apostrophe. Set `raw` to keep those apostrophes instead of removing them.
         """
         self._raw = raw
         self._defaults = defaults
@@ -97,8 +98,8 @@ class TaskFile:
     def _examine(self, document: Any, *, is_first: bool) -> None:
         """Check one JSON document for likely mistakes, and record them for the `warnings` property.
 
-        Two cases are detected: a closed GitHub issue would become a task, or an object that wraps an array
-        would become a single task instead of many.
+        The mistakes are enqueueing a GitHub issue that is already closed, and wrapping the tasks in an object
+        such as `{"items": [...]}`, which would be read as a single task.
         """
         is_brief = bool(self._defaults) and isinstance(document, dict) and "brief" not in document
         if is_brief and github.matches(document):
@@ -109,10 +110,11 @@ class TaskFile:
             self._array = None
 
     def _completed(self, document: Any) -> Any:
-        """Complete a task from the file with the values of `--queue`, `--kind` and `--effect`.
+        """Fill in a task's missing fields from `--queue`, `--kind` and `--effect`.
 
-        If none of these options was given, return the task unchanged. Otherwise, a task without a `brief`
-        (its input) also gets one, made of all the keys that are not task fields.
+        These options also let the file hold bare task inputs, such as `{"url": "..."}`. So if `document` has
+        no `brief` (input) field, its unrecognized keys are moved into a new `brief`. If none of the options
+        was given, `document` is returned unchanged.
         """
         if not self._defaults or not isinstance(document, dict):
             return document

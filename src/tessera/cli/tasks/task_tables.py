@@ -1,8 +1,8 @@
 """Read tasks from CSV as spreadsheets save it, separated by commas, semicolons, tabs or vertical bars.
 
-The header row determines the separator: it is the first separator that splits the header into `queue` and
-`kind` columns. Cells that go into a task's brief (its input) stay strings, because numbers and dates have too
-many formats to parse reliably.
+To detect the separator, each candidate is tried until the header row has `queue` and `kind` columns. Cells
+that go into a task's brief (its input) stay strings, because numbers and dates have too many formats to parse
+reliably.
 """
 
 from __future__ import annotations
@@ -143,9 +143,10 @@ def has_header(beginning: str) -> bool:
 def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
     """Find the header row, and return the separator, the row's number and the column names.
 
-    The header is the first row that names both a `queue` and a `kind` column. If no row does, the fields in
-    `given` are no longer required, because they have defaults. If that leaves no required field, the header
-    is guessed from the file's layout.
+    The header is normally the first row that has both a `queue` and a `kind` column.
+
+    `given` names the fields that were set on the command line, as with `--queue`. The header may lack those
+    columns. If it may lack both, the header is guessed from the file's layout.
     """
     required = REQUIRED - given
     found = _row_naming(REQUIRED, beginning) or (
@@ -214,7 +215,7 @@ def _brief(cell: str) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         raise ValueError(f"invalid JSON: {error}") from error
     if not isinstance(brief, dict):
-        raise ValueError("the brief must be a JSON object, because it is the task's input")
+        raise ValueError('the brief must be a JSON object, such as {"url": "..."}')
     return brief
 
 

@@ -50,7 +50,7 @@ class Timeline(TaskHistory, frozen=True):
     """A task's history, plus the history of its follow-up tasks and the transcripts.
 
     Attributes:
-        related: The history entries of follow-up tasks: merge tasks and tasks to make requested changes.
+        related: The history entries of follow-up tasks, which merge the task's branch or address a review.
         transcript: The transcript entries of the task and its follow-up tasks.
     """
 
@@ -66,8 +66,9 @@ class Timeline(TaskHistory, frozen=True):
 class TimelineReader:
     """A reader for the entries that `tessera logs` prints. Each `read` returns only new entries.
 
-    The entries cover the task, its retries, and follow-up tasks such as merging its branch. Pass
-    `is_alone=True` to leave out follow-up tasks, steps and transcripts.
+    The entries cover the task, its retries, and follow-up tasks such as merging its branch. With
+    `is_alone=True`, only the history of the task and its retries is read: no steps, no transcripts and no
+    follow-up tasks.
 
     Attributes:
         running: The id of one of these tasks that was unfinished at the last `read`, or None.
@@ -112,7 +113,11 @@ class TimelineReader:
         return Timeline(**structs.asdict(history), related=related, transcript=transcript)
 
     def _with_steps(self, history: TaskHistory, task_ids: list[str]) -> TaskHistory:
-        """Return `history` with an entry added for each step that `task_ids` recorded since the last call."""
+        """Return `history` plus entries for the new steps of the tasks in `task_ids`.
+
+        A step is a recorded call inside a Python task function. Steps that this method returned before are
+        left out.
+        """
         entries, incomplete = list(history.entries), history.incomplete
         for task_id in (task_id for task_id in task_ids if task_id not in self._complete):
             try:
@@ -129,9 +134,10 @@ class TimelineReader:
         return structs.replace(history, entries=sorted(entries, key=lambda e: e.at), incomplete=incomplete)
 
     def _waiting(self, landing: TaskView) -> Iterator[Entry]:
-        """Yield an entry that says what the pull request of the merge task `landing` is waiting for.
+        """Yield a timeline entry that says what a pull request is waiting for.
 
-        Yield nothing if that has not changed since the last call.
+        `landing` is the merge task that handles the pull request. Nothing is yielded if the status is the
+        same as at the last call.
         """
         if landing.state != "ready" or not landing.not_before:
             return

@@ -164,9 +164,9 @@ def _lease(answer: models.Lease) -> Renderable:
 
 
 def _handover_fields(lease: models.Lease) -> dict[str, str | None]:
-    """Return display fields for the lease's handover: the notes and other context passed to the worker.
+    """Return display fields for the notes, instructions and checkpoint that came with a lease.
 
-    The result is empty if the claim did not request a handover.
+    The result is empty unless the task was claimed with `--handover`.
     """
     if not isinstance(lease.handover, models.Handover):
         return {}

@@ -1,4 +1,4 @@
-"""The `tessera wake bridge` command, which turns a store's events into wakes (prompts for idle agents)."""
+"""The `tessera wake bridge` command, which prompts idle agents when events occur in a store."""
 
 from __future__ import annotations
 

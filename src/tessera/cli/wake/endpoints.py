@@ -94,7 +94,10 @@ def _warn_of_unknown(repos: list[str]) -> None:
 
 
 def _current_repo() -> str:
-    """Return the name of the current repository, as registered in the `gita` repository manager."""
+    """Return the name under which the current git repository is registered with `gita`.
+
+    `gita` is a third-party command-line tool that keeps a list of the user's repositories.
+    """
     from tessera.wake.gita_registry import user_registry
 
     name = user_registry().name_of(Path.cwd())
@@ -136,7 +139,11 @@ def _current_repo() -> str:
 def attach(client: Client, emit: Any, **options: Any) -> None:
     """Register a tmux pane, file or command to receive wake-up prompts.
 
-    Prints the id of the new endpoint (the registered destination).
+    A wake-up prompt is text that `tessera wake send` delivers to an idle agent. Prints the id of the new
+    endpoint (the registered destination).
+
+    To register a command, repeat --command for each of its words. The second example registers `codex queue
+    --thread=ID`.
 
     \b
     Example:

@@ -101,10 +101,9 @@ def history(client: Client, emit: Any, states: tuple[str, ...], oldest_first: bo
 
 
 def _legend(messages: list[dict[str, Any]]) -> str:
-    """Return the legend that `tessera wake history` prints below its table.
+    """Explain the codes in the `reason` column of `tessera wake history`, one sentence per code.
 
-    The table's `reason` column says in a word why a prompt is undelivered. The legend explains each such word
-    in a sentence.
+    Each code says why a prompt has not been delivered. The text is printed below the table.
     """
     from tessera.wake.delay_reasons import SENTENCES, why, word
 

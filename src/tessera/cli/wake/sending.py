@@ -102,8 +102,8 @@ def send(
 def _advice_for_agent(name: str) -> str | None:
     """Return advice for a user who gave `tessera wake send` an agent's name by mistake.
 
-    That command expects a repository's name. Return None if `name` is a repository, or is not one of the
-    current repository's coding agents.
+    That command expects a repository's name. Advice is returned only if `name` matches one of this
+    repository's coding agents and no repository has that name. Otherwise the result is None.
     """
     from tessera.swarm.agent_names import how_to_reach
     from tessera.wake.gita_registry import user_registry

@@ -34,9 +34,10 @@ def load_app(address: str) -> App:
 
 
 def _import_file(path: Path) -> ModuleType:
-    """Import the Python file at `path` under its normal module name.
+    """Import the Python file at `path` under the name that an `import` statement would use.
 
-    Other modules that import the file then get the same module, and therefore the same app.
+    For example, `pkg/jobs.py` becomes `pkg.jobs`. If other code imports the file too, it gets the same module
+    instead of a second copy.
     """
     if not path.is_file():
         raise click.UsageError(f"the file {path} does not exist")

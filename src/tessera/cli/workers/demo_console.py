@@ -237,7 +237,7 @@ class Console:
 def _conclude(place: scratch.Scratch, has_landed: bool) -> bool:
     """Print the git log, the test results and suggested next commands at the end of the demo.
 
-    Return True if `has_landed` is true and the tests pass.
+    Return True if every task's branch was merged (`has_landed`) and the tests pass.
     """
     click.secho("\n$ git log --oneline", bold=True)
     click.echo(place.run("git", "log", "--oneline").stdout)

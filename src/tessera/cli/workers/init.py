@@ -99,7 +99,9 @@ def init(
     detected = detection.detect(checkout)
     plan = sandbox.plan(use_sandbox, detected.toolchains)
     if issues is not None and not issues.strip():
-        raise click.BadParameter("specify a label, as in --issues tessera", param_hint="--issues")
+        raise click.BadParameter(
+            "specify a label that marks issues for agents, as in --issues for-agents", param_hint="--issues"
+        )
     forge = _forge(checkout, push or detected.remote, is_needed=pull_requests or issues is not None)
     push = push or (detected.remote if pull_requests else None)
     choices = template.Choices(programs, count, live, setup, check, into, push, pull_requests, issues)

@@ -47,8 +47,8 @@ def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **ov
 
     The agent reads the target branch in a temporary worktree, and its changes are discarded. It runs in the
     sandbox if there is one. Without a sandbox, Tessera denies the agent permission for anything but reading.
-    This does not restrict a script that is set as `command` in swarm.toml, because a script never asks for
-    permission.
+    An agent that is a plain script (`command` in swarm.toml) never asks for permission, so only a sandbox can
+    restrict it.
 
     --task-usd and --task-tokens default to the agent's settings in swarm.toml.
 
@@ -94,7 +94,7 @@ def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **ov
 
 
 def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents:
-    """Return the `[[agents]]` block that runs the program `agent`, with `overrides` applied.
+    """Return the `[[agents]]` settings from `swarm.toml` for `agent`, with `overrides` applied.
 
     If `agent` is None, use the first block in `swarm.toml`. If no block runs that program, create one with
     the first block's cost and token limits.
@@ -110,7 +110,7 @@ def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents
 
 
 def _workspaces(root: Path, swarm: Swarm, store: str) -> Workspaces:
-    """Return the `Workspaces` that provides the planning agent's temporary worktree.
+    """Return the worktree manager that gives the planning agent its temporary worktree.
 
     It uses the sandbox and environment variables from `swarm.toml`. The setup command is skipped, because the
     planning agent only reads files.

@@ -28,9 +28,11 @@ class TerminalReporter:
         self._agent_outcomes: dict[tuple[str, int], str] = {}  # by task id and attempt
 
     def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
-        """Wrap an agent's async handler, so that the progress line can show how the attempt ended.
+        """Wrap an agent's async handler to record how each attempt ended, for the progress output.
 
-        The wrapper detects whether the agent parked (suspended) its task or split it.
+        An agent can end an attempt without a result, by pausing its task to wait for input or by creating
+        child tasks. The wrapper looks up which happened. If `is_agent` is false, `handler` is returned
+        unchanged.
         """
         if not is_agent:
             return handler

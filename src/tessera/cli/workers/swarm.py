@@ -40,8 +40,8 @@ def up(
 ) -> None:
     """Start the agents in `swarm.toml` and keep them running.
 
-    Before the agents start, the git remote is fetched, and your setup command and check (usually the tests)
-    run once on the target branch. The agents then run until Ctrl-C or `tessera down`.
+    First, Tessera fetches the git remote, and runs your `setup` and `check` commands (usually the tests) once
+    on the target branch. The agents then run until Ctrl-C or `tessera down`.
 
     TASKS is an optional plan. It can be a Markdown checklist, a Markdown table, a text file with one task per
     line, a planning tool's file or directory, or an issue tracker's export. Tasks start in the plan's order,
@@ -50,7 +50,7 @@ def up(
     \b
     A line of the plan may end with settings:
       after=ID           wait until the task ID has finished
-      alone=path:src     lock the path src while this task runs
+      alone=path:src     never run at the same time as another task that locks src
       effect=write-repo  the side effects that this task may have
 
     The store, the queues and the target branch are created if they are missing. A process that exits is
@@ -80,7 +80,9 @@ def up(
     from tessera.worker.command_handler import store_environment
 
     if tasks is None and (dry_run or sequential or format or encoding):
-        raise click.UsageError("--dry-run, --sequential, --format and --encoding need a plan: add TASKS")
+        raise click.UsageError(
+            "--dry-run, --sequential, --format and --encoding need a plan file, as in `tessera up tasks.md`"
+        )
     advice = Advice(_store_flags(url, key_file))
     read_plan = partial(plan_files.PlanFile, format=format, encoding=encoding, sequential=sequential)
     if tasks is not None and dry_run:
@@ -211,12 +213,14 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
 def open(store: Tessera, name: str) -> None:
     """Open an agent's terminal, or the conversation of a task.
 
+    Pass an agent's name or a task's id.
+
     An agent with `live = true` in swarm.toml runs in a terminal session, which this command attaches to.
     Press F12 to detach and leave the agent running.
 
-    For an agent without such a session, the command opens a copy of the conversation in the agent program
-    (such as Claude Code). Messages that you type there do not reach the task. But while the task is
-    unfinished, any files that you edit in its worktree become part of the agent's work.
+    Otherwise, the command opens a copy of the conversation in the agent program (such as Claude Code). The
+    working agent does not see what you type there. It does share the files: while the task is unfinished,
+    edits in its worktree become part of the agent's work.
 
     \b
     Example:

@@ -36,9 +36,9 @@ def _worker_name(ctx: click.Context, param: click.Parameter, name: str | None) -
 
 
 def _or_app(body: options.Body) -> options.Body:
-    """Decorate `tessera work` so that `tessera work MODULE:APP` runs that Python app instead of `body`.
+    """Decorate the `work` command so that it also accepts a Python app, given as `MODULE:APP`.
 
-    This bypasses the command's usual opening of the store, because an app opens its own store.
+    For an app, `body` is not called and no store is opened, because the app opens its own store.
     """
 
     @functools.wraps(body)
@@ -49,8 +49,8 @@ def _or_app(body: options.Body) -> options.Body:
             work_on_app(params["queue"], app_queues)
         elif app_queues:
             raise click.UsageError(
-                "--queue applies only to MODULE:APP (a Python app). Otherwise, pass the queue as the "
-                "first argument, and further queues with --also"
+                "--queue applies only to MODULE:APP (a Python app). To run a command or an agent, pass the "
+                "queue as the first argument, and further queues with --also"
             )
         else:
             body(**params)

@@ -1,4 +1,4 @@
-"""Verify that the receipts of a removed task are included in a signed Merkle tree.
+"""Verify that a signed Merkle tree includes a removed task's receipts (hashes of its results).
 
     python verify_receipt.py PROOF [--root ROOT] [--key KEY] [--result RESULT]
 
@@ -54,7 +54,7 @@ def add_points(first: Point, second: Point) -> Point:
 
 
 def multiply(number: int, point: Point) -> Point:
-    """Multiply a point by a scalar."""
+    """Multiply a point on the Ed25519 curve by a scalar."""
     result: Point = (0, 1, 1, 0)
     while number:
         if number & 1:
@@ -64,7 +64,7 @@ def multiply(number: int, point: Point) -> Point:
 
 
 def decode_point(text: bytes) -> Point:
-    """Decode a point from 32 bytes. Raise `ValueError` if the encoding is invalid."""
+    """Decode a point on the Ed25519 curve from 32 bytes. Raise `ValueError` if they are invalid."""
     sign, y = text[31] >> 7, int.from_bytes(text, "little") & (1 << 255) - 1
     square = (y * y - 1) * pow(CURVE * y * y + 1, PRIME - 2, PRIME) % PRIME
     x = pow(square, (PRIME + 3) // 8, PRIME)
