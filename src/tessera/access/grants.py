@@ -196,7 +196,7 @@ def may_resume(caller: Caller, parked_by: str | None) -> None:
     `parked_by` is the id of the key that paused the task. Admins are exempt.
     """
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
-        raise Forbidden("a task cannot be resumed with the API key that asked for input: use another key")
+        raise Forbidden("the API key that paused a task for input may not resume it: use another key")
 
 
 def may_answer(caller: Caller, asked_by: str | None) -> None:
