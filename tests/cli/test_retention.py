@@ -41,7 +41,7 @@ def test_a_proof_leads_to_a_root_that_was_published_earlier(cli, store) -> None:
         subprocess.run([sys.executable, "verify.py", "proof", "--root", "early"], check=True)
 
     assert "use a later root" in cli("retention", "proof", "late-7", "--root", "early", code=1).stderr
-    for size, expected in ((298, "do not match that root"), (900, "the tree has only 599 leaves")):
+    for size, expected in ((298, "hash in that file does not match"), (900, "this store has (599)")):
         Path("forged").write_text(Path("early").read_text().replace("\n299\n", f"\n{size}\n"))
         assert expected in cli("retention", "proof", "early-7", "--root", "forged", code=1).stderr
     cli("retention", "proof", "early-7", "--root", "verify.py", code=2)

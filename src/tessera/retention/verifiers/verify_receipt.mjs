@@ -1,4 +1,4 @@
-// Verify that the receipts of a removed task are included in a signed Merkle tree.
+// Verify that a signed Merkle tree includes a removed task's receipts (hashes of its results).
 //
 //     node verify_receipt.mjs PROOF [--root ROOT] [--key KEY] [--result RESULT]
 //
