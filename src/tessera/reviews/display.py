@@ -33,7 +33,7 @@ def revealed(text: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """Return a name, such as a file's, with its invisible characters, tabs and newlines escaped."""
+    """Escape the invisible characters, tabs and newlines in `text`, so that it prints as one line."""
     return revealed(text.replace("\n", "\\n").replace("\t", "\\t"))
 
 

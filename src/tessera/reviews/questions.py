@@ -73,15 +73,15 @@ def verdict_in(answer: Any) -> Verdict:
 
 
 def task_of(schema: Any) -> str | None:
-    """Return the id of the task under review, which `schema_for` embeds in `schema`.
+    """Return the id of the task under review, given the answer schema of a review question.
 
-    Return None if `schema` does not belong to a review question.
+    Return None if `schema` belongs to another kind of question.
     """
     return next(iter(review_authors.named_in(schema)), None)
 
 
 def commit_of(schema: Any) -> str:
-    """Return the id of the commit under review, which `schema_for` embeds in `schema`."""
+    """Return the id of the commit under review, given the answer schema of a review question."""
     return str(schema.get("properties", {}).get("commit", {}).get("const"))
 
 

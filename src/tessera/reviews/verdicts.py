@@ -1,4 +1,4 @@
-"""A review of one commit, and the verdicts of its reviewers."""
+"""Data types for a code review: the commit under review, verdicts and line comments."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Advice for a user who runs `tessera wake` with the name of a swarm agent.
+"""Suggest the right command to a user who passes a swarm agent's name to `tessera wake`.
 
-Wake-up prompts are addressed to repositories, so an agent's name does not work there.
+That command expects the name of a repository, not of an agent.
 """
 
 from __future__ import annotations

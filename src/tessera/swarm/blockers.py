@@ -41,9 +41,9 @@ class Blocked(Exception):
 def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str], object]) -> Release:
     """Tell the user why the current task is blocked, and return a `Release` to retry it later.
 
-    The message is posted as a question on the task, so that it appears among the items that need a person. It
-    is not repeated while a question about the same kind of problem is open. `summary` is the first line, such
-    as "cannot land yet: Fix the parser".
+    The message is posted as a question on the task, where the user will see it. It is not repeated while a
+    question about the same kind of problem is open. `summary` becomes the first line, such as "cannot land
+    yet: TASK TITLE".
     """
     asked = next(
         (q for q in context.handover.questions if kind_of(q) is blocked.kind and q.answered_at is None), None
@@ -65,10 +65,10 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
 
 
 def resolve(context: Context, *, keep: Kind | None = None) -> None:
-    """Close the questions that told the user why the current task was blocked.
+    """Mark the current task's reported problems as resolved.
 
-    Questions about failed dependencies stay open. Pass a kind of problem as `keep` to leave its questions
-    open too.
+    Each problem was posted as a question on the task, so this answers those questions. Failed dependencies
+    and problems of the kind `keep` stay open.
     """
     for asked in context.handover.questions:
         if asked.answered_at is None and kind_of(asked) not in (None, Kind.DEPENDENCY, keep):
@@ -77,7 +77,10 @@ def resolve(context: Context, *, keep: Kind | None = None) -> None:
 
 
 def was_answered(context: Context, kind: Kind) -> bool:
-    """Return True if a person replied when told that this task is blocked by a `kind` problem."""
+    """Return True if a person replied to the report of a problem with this task.
+
+    Only problems of the given `kind` count.
+    """
     return any(
         kind_of(asked) is kind and asked.answered_at is not None and asked.answer != "Resolved."
         for asked in context.handover.questions
@@ -85,12 +88,15 @@ def was_answered(context: Context, kind: Kind) -> bool:
 
 
 def open_questions(store: Tessera, queue: str) -> list[Question]:
-    """Return the open questions that Tessera posted to explain why tasks in `queue` are blocked."""
+    """Return the unresolved problems that block tasks in `queue`. Each is stored as a question.
+
+    Failed dependencies are not included.
+    """
     return [each for each in all_open_questions(store, queue) if kind_of(each) not in (None, Kind.DEPENDENCY)]
 
 
 def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
-    """Yield the open questions of any kind, in one queue or in all."""
+    """Yield all unanswered questions in `queue`, or in every queue if `queue` is None."""
     after = None
     while True:
         page = store.questions(queue=queue, open=True, limit=PAGE_MAX, after=after)
@@ -100,16 +106,16 @@ def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
 
 
 def tag(kind: Kind, subject: str = "") -> str:
-    """Return the tag that identifies a question as being about a blocked task.
+    """Return the tag that marks a question as the report of a blocked task.
 
-    The tag holds `kind` and `subject`. Callers store it in the `$comment` field of the question's JSON
-    Schema.
+    `kind` is the type of problem, and `subject` is an optional detail, such as a failed dependency's id.
+    Callers store the tag in the `$comment` field of the question's JSON Schema.
     """
     return f"{problems.TAG}{kind} {subject}".rstrip()
 
 
 def subject_of(question: Question) -> str:
-    """Return the subject that `tag` stored in `question`, such as a failed dependency's id."""
+    """Return what a question about a blocked task refers to, such as the id of a failed dependency."""
     return problems.subject_in(question.answer_schema)
 
 
@@ -119,10 +125,13 @@ def description(question: Question) -> tuple[str, str]:
 
 
 def is_reserved(text: str) -> bool:
-    """Return True if `text` ends like the questions that Tessera itself posts about blocked tasks."""
+    """Return True if `text` could be mistaken for Tessera's own report of a blocked task.
+
+    Those reports are recognized by their fixed closing text.
+    """
     return text.endswith(problems.RELEASED_ENDING)
 
 
 def kind_of(question: Question) -> Kind | None:
-    """If `question` tells the user that a task is blocked, return the kind of problem."""
+    """Return the kind of problem that `question` reports, or None for an ordinary question."""
     return problems.kind_in(question.question, question.answer_schema)

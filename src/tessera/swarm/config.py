@@ -41,7 +41,7 @@ class Fallback(Struct, frozen=True, forbid_unknown_fields=True):
         program: The agent program. Default: the `program` of the `[[agents]]` block.
         model: The model to use.
         mode: The program's permission mode.
-        account: The account whose usage limit applies.
+        account: The account that this fallback runs on, for tracking usage limits.
     """
 
     program: NonBlank | None = None
@@ -62,8 +62,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         count: The number of concurrent agents.
         queue: A single queue, as a shorter form of `queues`.
         queues: The queues from which the agents take tasks. Default: `["tasks"]`.
-        effect_classes: Take only tasks of these effect classes (allowed side effects). This routes tasks, and
-            does not stop an agent from writing. Default: all.
+        effect_classes: Take only tasks of these effect classes (allowed side effects). This is only a filter:
+            it does not restrict what an agent can do. Default: all.
         prompt: Text to put before each task.
         allow: Actions to approve automatically when the sandbox is off. A rule has a kind (`execute`, `read`,
             `edit`, `fetch`, …, or `all`) and a pattern, as in `"execute make *"`.
@@ -101,11 +101,16 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         if (self.program is None) == (self.command is None):
             raise ValueError("set either `program` or `command`")
         if self.live and self.program is None:
-            raise ValueError("a live session needs a `program`, not a `command`")
+            raise ValueError(
+                'a live session needs a `program`, such as "claude": replace `command`, or remove `live`'
+            )
         if self.fallback and self.live:
             raise ValueError("a live session cannot have a `fallback`: remove `fallback` or `live`")
         if self.command and any(fallback.program for fallback in self.fallback):
-            raise ValueError("`fallback` cannot set a `program` in an [[agents]] block that uses `command`")
+            raise ValueError(
+                "`fallback` cannot set a `program` in an [[agents]] block that uses `command`:"
+                " remove `program` from the fallback"
+            )
         Rules(self.allow)  # raises ValueError for an invalid rule
 
     @property
@@ -115,7 +120,7 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def all_queues(self) -> list[str]:
-        """The queues from which these agents take tasks."""
+        """The queues from which the agents of this `[[agents]]` block take tasks."""
         return list(dict.fromkeys(filter(None, (self.queue, *self.queues)))) or [DEFAULT_QUEUE]
 
 
@@ -147,10 +152,9 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
             and `$$` is a dollar sign.
         copy: Git-ignored files to copy from your checkout, in gitignore syntax. Patterns in a
             `.worktreeinclude` file are added. An ignored directory is searched only if a pattern names it.
-        caches: Directories that persist and that all worktrees share concurrently. Maps a cache's name to a
-            path in the worktree at which to create a symlink to the cache, or to `""` for no symlink. A cache
-            named `pip` has its location in `TESSERA_CACHE_PIP`. Do not link `node_modules`, which `npm ci`
-            empties.
+        caches: Persistent directories that all worktrees share concurrently. Each key is a cache's name.
+            Its value is where to symlink the cache in the worktree, or `""` for no symlink. The path of a
+            cache named `pip` is in `TESSERA_CACHE_PIP`. Do not link `node_modules`, which `npm ci` empties.
         ports: How many free, consecutive ports each worktree leases, as `TESSERA_PORT_0`, `TESSERA_PORT_1`,
             and so on.
         timeout_seconds: The time limit of setup, of teardown and of each commit hook.
@@ -218,8 +222,8 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
             writes your test command.
         into: The target branch, which is created if it is missing. Default: the checked-out branch.
         push: The name or URL of a remote to fetch the target branch from and push it to.
-        force: Force-push the target branch after you rewrite its history. Only commits that were once on
-            your branch are overwritten. Needs `push`.
+        force: Force-push the target branch after you rewrite its history. Remote commits that your local
+            branch never had are not overwritten. Needs `push`.
         strategy: How a branch is added to the target. `tessera init` writes `"squash"`. Default: a merge
             commit named after the branch.
         timeout_seconds: A check that runs longer has failed. `tessera init` writes 1800.
@@ -316,7 +320,7 @@ class PullRequests(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Issues(Struct, frozen=True, forbid_unknown_fields=True):
-    """The `[forge.issues]` section: open issues with a label become tasks.
+    """The `[forge.issues]` section: create a task for each open issue that has `label`.
 
     Attributes:
         label: The label that marks issues for the agents.
@@ -333,8 +337,8 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         kind: The forge's software.
         url: The URL of the repository's web page.
-        token_env: The name of the environment variable that holds the token. Default: the forge's usual
-            variables and logins.
+        token_env: The name of the environment variable that holds the token. If unset, Tessera tries standard
+            variables such as `GH_TOKEN`, then saved `gh`, `tea` and git credentials.
         trusted: Extra accounts whose issues and comments are passed to agents. Accounts with push access are
             always trusted.
         poll_seconds: How often to poll the forge for changes.
@@ -446,8 +450,8 @@ def parse(content: bytes, path: Path) -> Swarm:
             raise InvalidRequest(f'{path}: pull requests need a remote: set push = "origin" under [landing]')
         if forge.pull_requests and swarm.landing.tick:
             raise InvalidRequest(
-                f"{path}: ticking a plan's checkboxes would make pull requests conflict:"
-                " remove `tick` from [landing]"
+                f"{path}: ticking a plan's checkboxes would make pull requests conflict,"
+                " because they would all edit the same file: remove `tick` from [landing]"
             )
         if forge.issues and forge.issues.queue not in (None, *swarm.queues):
             raise InvalidRequest(f"{path}: [forge.issues]: no agents work on the queue {forge.issues.queue}")

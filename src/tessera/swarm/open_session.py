@@ -1,7 +1,7 @@
 """`tessera open`: talk to an agent interactively.
 
-This attaches to an agent that runs in tmux. For any other task it opens a copy of the agent's conversation,
-so that the original is not disturbed.
+If the agent is running in tmux, this attaches to its session. Otherwise it opens a copy of the agent's saved
+conversation, so that the original is not disturbed.
 """
 
 from __future__ import annotations
@@ -79,8 +79,8 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
     program = None if saved is None else PROGRAMS.get(saved.program)
     if not (saved and program and program.fork_arguments and _SESSION_ID.fullmatch(saved.session)):
         raise NotFound(
-            f"{name} has no conversation to open: the task has not started, or its agent saves none."
-            " Agents with `live` or `command` in swarm.toml do not save conversations"
+            f"{name} has no conversation to open: the task has not started, or its agent does not save"
+            " conversations. Agents that have the `live` or `command` setting in swarm.toml never do"
         )
     repository = Repository(root, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)
@@ -117,8 +117,8 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
         if not settings.enabled:
             return None
         raise NotFound(  # the worktree may have settings that a sandboxed agent wrote
-            "the conversation has expired, or it ran without the sandbox."
-            " To open a conversation that ran without the sandbox, set `enabled = false` under [sandbox]"
+            "the conversation has expired, or it ran without the sandbox and so cannot be opened in it."
+            " If it ran without the sandbox, set `enabled = false` under [sandbox]"
             f" in {config.FILE}"
         )
     sandbox = Sandbox.open(replace(settings, enabled=True), _say)

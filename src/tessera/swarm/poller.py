@@ -1,8 +1,8 @@
 """Poll a forge for issue and pull request changes, from only one process at a time.
 
 Every merge worker runs a thread that tries to claim a shared polling task. The lease holder polls, and
-another worker takes over when the lease ends. Progress is saved in the task's checkpoint, where `tessera up
---drain` reads it.
+another worker takes over when the lease ends. The result of each poll is saved in that task's checkpoint, so
+that `tessera up --drain` can wait until the forge is up to date before it exits.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Progress(Struct, frozen=True):
     def is_current(self, counts: Counts) -> bool:
         """Return True if the forge's issues and pull requests need no further update from Tessera.
 
-        That holds if this poll had no steps left over, and no task has ended since.
+        That holds if this poll completed all its updates, and `counts` shows that no task has ended since.
         """
         return self.ended == ended_in(counts, self.queues)
 
@@ -57,7 +57,7 @@ def queue_for(queues: Sequence[str]) -> str:
 
 
 def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progress | None:
-    """Return the result of the latest forge poll, or None unless it began at or after `since`."""
+    """Return the result of the latest forge poll. Return None if no poll has run since `since`."""
     for task in store.tasks(queue_for(queues), "leased").tasks:
         with suppress(msgspec.ValidationError):
             progress = msgspec.convert(store.handover(task.task_id).checkpoint, Progress)
@@ -66,7 +66,7 @@ def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progres
 
 
 def ended_in(counts: Counts, queues: Sequence[str]) -> int:
-    """Count the done, dead and cancelled tasks in `queues` and in their queues of merge tasks."""
+    """Count the done, dead and cancelled tasks in `queues`, including their merge tasks."""
     names = (*queues, *map(landing_tasks.queue_for, queues))
     return sum(each.done + each.dead + each.cancelled for name in names if (each := counts.queues.get(name)))
 
@@ -172,8 +172,8 @@ class _Poller:
     def _wait(self, seconds: float, ended: int) -> None:
         """Wait up to `seconds` for the next poll.
 
-        Return early if the last running task finishes, so that the forge is updated promptly. `ended` is the
-        count of finished tasks at the previous poll, and is used to detect that.
+        Return early if all work has finished, so that the forge is updated promptly. `ended` is the number of
+        tasks that had finished at the previous poll.
         """
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US)
         while (left_us := until_us - self._runtime.elapsed_us()) > 0:

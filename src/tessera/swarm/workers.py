@@ -65,7 +65,8 @@ def agent_worker(
         reporter: Receives the outcome of each attempt.
         kinds: The kinds of task to claim. Default: all.
         breaker: Stops the worker if the shell command in `spec.agents.command` repeatedly fails to start.
-        drain: Stop the worker when failed dependencies block all remaining tasks.
+        drain: True if the caller will run the worker only until its queues are empty. The worker then also
+            stops if failed dependencies block all remaining tasks.
 
     Raises:
         InvalidRequest: The repository, the base branch, the sandbox or the agent program is unusable.

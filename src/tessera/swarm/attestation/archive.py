@@ -1,7 +1,7 @@
 """Store signed provenance statements in a separate git history, and publish it as a branch.
 
-Each merge has one file, whose path is derived from its commit and task. Files are only ever added, so the
-histories of several machines merge without conflicts.
+A statement is a signed record of one merge. Each has its own file, whose path is derived from the commit and
+task. Files are only ever added, so the histories of several machines merge without conflicts.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _PATH: Final = re.compile(r"[0-9a-f]{2}/([0-9a-f]{40}|[0-9a-f]{64})\.[0-9a-f]{16
 
 
 def file_name(commit: str, task_id: str) -> str:
-    """Return the file name of the provenance statement for a task that was merged as `commit`."""
+    """Return the file name for the signed record of a task that was merged as `commit`."""
     return f"{commit}.{hashlib.sha256(task_id.encode()).hexdigest()[:16]}.json"
 
 
@@ -81,10 +81,10 @@ def update_branch(git: Git) -> bool:
 
 
 def index(git: Git) -> dict[str, dict[str, list[str]]]:
-    """Index the provenance statements in the repository as `{commit: {path: [blob ids]}}`.
+    """List the signed merge records (provenance statements) in the repository, by commit.
 
-    `path` is the statement's file. Local and remote-tracking branches are all searched, and each may hold a
-    different version (blob) of that file.
+    The result has the form `{commit: {file path: [blob ids]}}`. A file has several blob ids if its content
+    differs between local and remote-tracking branches.
     """
     found: dict[str, dict[str, list[str]]] = defaultdict(dict)
     for tip in dict.fromkeys(git.refs(REF, HEADS + BRANCH, f"refs/remotes/*/{BRANCH}").values()):
@@ -104,7 +104,7 @@ def _merge(git: Git, theirs: str) -> None:
     """
     ours = git.resolve(REF)
     if ours is None:
-        raise GitError(f"cannot merge the published provenance: the local ref {REF} no longer exists")
+        raise GitError(f"cannot sync the signed merge records: the git ref {REF} has been deleted")
     if git.is_ancestor(theirs, ours):
         return
     if git.is_ancestor(ours, theirs):

@@ -74,7 +74,7 @@ class Attester:
 
     @property
     def is_due(self) -> bool:
-        """True if it is time to retry signing and publishing the saved provenance statements."""
+        """True if signing or publishing may be unfinished, and it is time for the next attempt."""
         retry_at_us = self._retry_at_us
         return retry_at_us is not None and self._runtime.elapsed_us() >= retry_at_us
 

@@ -79,10 +79,9 @@ def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
 
 
 def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[TaskView | None, Work | None]:
-    """Find the agent's latest commit that was included in a merged pull request.
+    """Find the agent's last merged commit, for a pull request that was merged without the newest one.
 
-    Return the task that produced the commit and that task's output, or `(None, None)` if none is found. A
-    person may merge the pull request before the agent's newest commit is pushed.
+    Return the task that produced the commit and that task's output, or `(None, None)` if none is found.
     """
     store = candidate.context.store
     for task in reversed(tasks.lineage_of(store, candidate.task)):

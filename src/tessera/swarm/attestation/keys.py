@@ -57,8 +57,8 @@ def secret(*, rotate: bool = False) -> bytes:
 def trusted(git: Git, given: Sequence[str]) -> dict[str, str]:
     """Map each trusted public key to the reason why it is trusted.
 
-    `given` are keys, or files with one key per line. If there are any, no other key is trusted. Raise
-    `InvalidRequest` if one of them is invalid.
+    `given` holds the values of `--trust`: public keys, or files with one key per line. If it is not empty,
+    only those keys are trusted. Raise `InvalidRequest` if a value is invalid.
     """
     if given:
         return {key: why for entry in given for key, why in _given(git, entry).items()}

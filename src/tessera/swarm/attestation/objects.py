@@ -24,7 +24,10 @@ class Objects:
     """Reads and verifies a repository's git objects. Each tree and file is verified only once."""
 
     def __init__(self, git: Git) -> None:
-        """Create a reader that the caller must `close`. `git` must be set to ignore replacement refs."""
+        """Create a reader for the repository's git objects. Call `close` when done.
+
+        The environment of `git` must include `GIT_NO_REPLACE_OBJECTS=1`.
+        """
         self._git = git
         self._replaced = {ref.removeprefix(_REPLACEMENTS).lower() for ref in git.refs(_REPLACEMENTS)}
         self._intact: set[bytes] = set()  # entries of trees, with everything below them
@@ -64,7 +67,8 @@ class Objects:
         """
         if name in self._replaced:
             raise Tampered(
-                f"the {kind} {name} is replaced by another object. To undo that: git replace --delete {name}"
+                f"the {kind} {name} is replaced by another object through `git replace`."
+                f" To undo that: git replace --delete {name}"
             )
         requests, responses = self._pipes = self._pipes or self._stack.enter_context(self._start())
         with suppress(BrokenPipeError):
@@ -73,7 +77,10 @@ class Objects:
         header = responses.readline().split()
         if len(header) != 3:
             self.close()
-            raise Tampered(f"the {kind} {name} is missing or unreadable. Verify in a new, complete clone")
+            raise Tampered(
+                f"the {kind} {name} is missing or unreadable. Run this command again in a fresh clone"
+                " that is neither shallow nor partial"
+            )
         left, chunks = int(header[2]), []
         digest = hashlib.new("sha1" if len(name) == 40 else "sha256", b"%b %d\0" % (kind.encode(), left))
         while left and (chunk := responses.read(min(left, CHUNK_BYTES))):

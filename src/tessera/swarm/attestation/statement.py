@@ -36,10 +36,7 @@ class Task(_Part, frozen=True):
 
 
 class Receipt(_Part, frozen=True):
-    """Proof that an agent submitted the merged result: its task, hash and time of submission.
-
-    If the work was returned to its agent for changes, `task_id` is the id of the follow-up task.
-    """
+    """Identifies the result that an agent submitted, by task id, hash and time of submission."""
 
     task_id: str
     fencing_token: int

@@ -146,10 +146,10 @@ class _Verifier:
         return Verdict(commit, "verified", part_of=landing, statements=signed)
 
     def _landings_with(self, parts: set[str], others: Iterable[str]) -> Iterator[str]:
-        """Yield the commits in `others` whose merge also added one of the commits in `parts`.
+        """Yield each commit in `others` that was merged together with a commit in `parts`.
 
-        When a merge adds several commits, only the last gets a provenance statement, which lists the rest.
-        Signatures are not checked here.
+        A merge of several commits has a single provenance statement, which belongs to the last commit and
+        lists the earlier ones. This searches those lists without checking signatures.
         """
         for commit in others:
             for blobs in self._index[commit].values():
@@ -193,7 +193,10 @@ def _compare(store: Tessera, receipt: Receipt | None) -> None:
     This also works after the retention policy has removed the task.
     """
     if receipt is None:
-        raise _Invalid("the statement has no receipt (proof of a submitted result) to compare with the store")
+        raise _Invalid(
+            "it has no receipt (proof of a submitted result) to compare with the store."
+            " To check only its signature, omit --store"
+        )
     kept: list[tuple[int, str | None]]
     try:
         kept = [(result.fencing_token, result.sha256) for result in store.results(receipt.task_id)]
@@ -203,4 +206,7 @@ def _compare(store: Tessera, receipt: Receipt | None) -> None:
         except NotFound:
             raise _Invalid(f"the store has no task {receipt.task_id}: check --store") from None
     if (receipt.fencing_token, receipt.sha256) not in kept:
-        raise _Invalid(f"the store has a different receipt for {receipt.task_id} than the signed one")
+        raise _Invalid(
+            f"the store has a different receipt for {receipt.task_id} than the signed one."
+            " Check that --store is the store that ran this task"
+        )

@@ -1,7 +1,7 @@
 """List and resume the tasks that are blocked by a failed dependency.
 
-A task whose direct dependency failed waits for a person to say whether it should run anyway. It also resumes
-if the dependency is requeued. Tasks further downstream simply keep waiting for their own dependencies.
+When a task's direct dependency fails, the task waits until the dependency is requeued or a person tells it to
+run anyway. Tasks further downstream keep waiting for their own dependencies.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class Blockage:
 
     @property
     def run_anyway(self) -> tuple[str, ...]:
-        """The arguments of the `tessera` command that starts the first blocked task anyway."""
+        """The `tessera` arguments that start the first blocked task despite its failed dependency."""
         return "questions", "answer", self.question.question_id, f'"{RUN}"'
 
     @property
@@ -57,9 +57,9 @@ def answer_schema(dependency_id: str) -> dict[str, Any]:
 
 
 def may_run_anyway(questions: Iterable[Question]) -> bool:
-    """Return True if a person answered one of a task's `questions` with "run" (start anyway).
+    """Return True if a person chose to run a task despite its failed dependency.
 
-    The task then starts even though a dependency has failed.
+    That choice is the answer "run" to one of the task's `questions`.
     """
     return any(blockers.kind_of(asked) is Kind.DEPENDENCY and asked.answer == RUN for asked in questions)
 
@@ -155,7 +155,7 @@ class Monitor:
     def resume_if_due(self, runtime: Runtime) -> None:
         """Resume the tasks whose failed dependency has been requeued.
 
-        This runs at most once a second, and less often if the search is slow.
+        Calls are throttled to one per second, or fewer if the store is slow.
         """
         started_us = runtime.elapsed_us()
         if started_us < self._resume_after_us:
@@ -171,10 +171,10 @@ class Monitor:
 def _parked(
     store: Tessera, queues: Sequence[str] | None
 ) -> Iterator[tuple[Dependency | None, list[Question]]]:
-    """Yield `(dependency, questions)` for each failed dependency that has blocked tasks.
+    """Yield `(dependency, questions)` for each dependency whose failure made tasks wait for input.
 
-    `questions` has one open question per blocked task. `dependency` is None if it has recovered, for example
-    through a requeue.
+    `questions` holds the open question of each waiting task. `dependency` is None if it is no longer in a
+    failed state, for example because it was requeued.
     """
     by_dependency: dict[str, list[Question]] = {}
     for queue in queues or (None,):

@@ -32,10 +32,10 @@ RECHECK_SECONDS: Final = 60  # doubles with each park
 
 
 class Gate:
-    """Checks a task's dependencies between the claim and the start of its agent.
+    """Keeps an agent from starting a task until the branches of its dependencies are merged.
 
-    The store hands out a task once its dependencies have ended, even if they failed or are not merged yet.
-    This class postpones the task until they are merged, and asks a person what to do if one has failed.
+    The store hands out a task as soon as its dependencies have ended, even if they failed or are unmerged.
+    This class postpones the task, or asks a person what to do if a dependency has failed.
     """
 
     def __init__(
@@ -43,9 +43,11 @@ class Gate:
     ) -> None:
         """Set up the dependency checks.
 
-        `has_lander` says whether a merge worker is expected to run. If not, tasks wait only for merges that
-        have already started. With `pull_requests`, a task also waits until its subtasks are merged, so that
-        its pull request does not repeat their changes.
+        `has_lander` says whether a merge worker will run. Without one, a queued merge may never happen, so
+        tasks wait only for merges in progress.
+
+        With `pull_requests`, a task also waits until its subtasks are merged. Otherwise its pull request
+        would include their commits.
         """
         self._pull_requests = pull_requests
         self._store = store
@@ -55,7 +57,10 @@ class Gate:
         self._reported: set[str] = set()  # the ids of failed tasks
 
     def guard(self, handler: Handler) -> Handler:
-        """Wrap an async handler, so that it receives only the tasks that may start."""
+        """Wrap an async task handler, so that it runs only once the task's dependencies are ready.
+
+        Until then, the task is postponed. If a dependency has failed, a person is asked what to do.
+        """
 
         async def guarded(lease: Lease, context: Context) -> Any:
             if lease.dependencies or (lease.children and self._pull_requests) or lease.kind == JOIN_KIND:
@@ -69,10 +74,13 @@ class Gate:
         return guarded
 
     def _decide(self, context: Context) -> Any:
-        """Return None if the task may start, or else the outcome that ends this attempt.
+        """Check the task's dependencies, and return None if its agent may start.
 
-        The outcome is `Release` to try again later, or `Park` to ask a person. A join task, which only groups
-        dependencies, needs no agent, so its output is returned directly.
+        Otherwise, return one of:
+
+        - `Release`, to try again later.
+        - `Park`, to ask a person about a failed dependency.
+        - The finished task's output, if the task only groups dependencies (a join task).
         """
         lease, saved = context.lease, checkpoint.read(context.handover.checkpoint)
         is_paid = saved is not None and saved.failures == lease.failures and (saved.finished or saved.answer)
@@ -103,7 +111,8 @@ class Gate:
     def _is_passed_on(self, dependency: Dependency, join: Lease) -> bool:
         """Return True if `dependency` is a direct dependency of `join` and has unmerged commits.
 
-        A join task only groups dependencies. The tasks that wait for it must merge such commits themselves.
+        `join` is a task that only groups dependencies. Its output lists the unmerged ones, so that later
+        tasks can merge those commits into their own branches.
         """
         if dependency.task is None or dependency.state not in (State.DONE, State.LANDING):
             return False
@@ -140,5 +149,5 @@ class Gate:
 
     @cached_property
     def _may_resume(self) -> bool:
-        """True if the worker has the admin rights needed to resume tasks that are waiting for input."""
+        """True if this worker's API key has admin rights, which it needs to resume blocked tasks."""
         return is_admin(self._store)

@@ -1,7 +1,7 @@
 """Find out whether a dependency is unfinished, failed, being merged or merged.
 
-The dependency's own task is not enough to tell: it may have been retried or returned for changes, and a
-separate task merges its branch.
+This can take several lookups, because a retry, a request for changes and the merge each run as a separate
+task.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies 
 
 
 class State(Enum):
-    """How far a dependency has progressed. `LANDING` is being merged, and `LANDED` is merged."""
+    """The progress of a dependency, including the merge ("landing") of its branch."""
 
     LANDED = auto()
     DONE = auto()  # without a landing
@@ -44,7 +44,7 @@ class Dependency:
 
     @property
     def deciding(self) -> TaskView | None:
-        """The task that merges the dependency's branch if there is one, and otherwise `task`."""
+        """The task that determines this dependency's state: its merge task if any, otherwise `task`."""
         return self.landing or self.task
 
     @property
@@ -98,8 +98,8 @@ def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
     """Return the current state of each dependency of the leased task.
 
-    A dependency may be a join task, which stands for a group of tasks. The list then also includes the tasks
-    of that group that were still unmerged when the join finished.
+    If a dependency only groups other tasks (a join task), the list also includes the members that it reported
+    as unmerged.
     """
     states = {given.task_id: given.state for given in lease.dependencies}
     found: dict[str, Dependency] = {}
@@ -121,7 +121,7 @@ def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
 
 
 def is_join(dependency: Dependency) -> bool:
-    """Return True if `dependency` is a join task, which has no work and only groups other tasks."""
+    """Return True if `dependency` is a join task: a placeholder that only waits for other tasks."""
     return dependency.task is not None and dependency.task.kind == JOIN_KIND
 
 

@@ -30,7 +30,7 @@ class PageCache:
         self._lock = threading.Lock()
 
     def get(self, url: str) -> Page | None:
-        """Return a URL's cached page, which the caller must revalidate."""
+        """Return the cached page for `url`, or None. The caller must revalidate it with its ETag."""
         with self._lock:
             if url in self._pages:
                 self._pages.move_to_end(url)

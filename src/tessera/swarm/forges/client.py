@@ -1,6 +1,6 @@
 """A client for a forge's REST API: pagination, conditional requests, redirects and errors.
 
-Pagination uses only the query string of a `Link` header, so it cannot send the token to another host.
+The host in a pagination link is ignored, so that a link cannot send the API token to another server.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ class Client:
             return response.read()
 
     def create(self, path: str, body: object, shape: type[T]) -> T:
-        """Post a document, and return the document that the forge has created."""
+        """POST `body` to `path`, and return the created resource, decoded as `shape`."""
         return self._decode(path, self.write("POST", path, body), shape)
 
     @contextmanager
@@ -120,7 +120,7 @@ class Client:
     def download_public(self, path: str) -> Iterator[Iterator[bytes]]:
         """Context manager that streams a public text file from the forge's website in chunks.
 
-        No token is sent, because only the API accepts tokens.
+        The request is unauthenticated, because API tokens do not work for web pages.
         """
         self._limits.admit(is_write=False)
         with self._transport.stream("GET", httpx.URL(self._address.root + path), {}) as response:
@@ -202,7 +202,7 @@ class Client:
         return {"authorization": f"Bearer {self._token.value}", "accept": accept}
 
     def _reason(self, response: httpx.Response) -> str:
-        """Return an error response's explanation as one line without the token."""
+        """Return the message of an error response as a single line, with the API token redacted."""
         parts: list[Any] = []
         with suppress(ValueError, TypeError, msgspec.DecodeError):
             document = msgspec.json.decode(response.read(), type=dict[str, Any])

@@ -39,7 +39,7 @@ class Gitea(RestForge):
         self._client.write("PATCH", f"{self._path}/issues/{number}", {"state": "closed"})
 
     def find_pull_request(self, branch: str, into: str) -> PullRequest | None:
-        """Return a branch's open pull request, or else its newest one."""
+        """Return the open pull request from `branch` to `into`, or else the newest closed one, or None."""
         path = f"{self._path}/pulls"
         try:  # this finds the oldest one, but the list has no filter and is slow
             oldest = self._client.get(f"{path}/{quote(into, safe='')}/{quote(branch)}", documents.PullRequest)
@@ -125,9 +125,9 @@ class Gitea(RestForge):
         return [comment.converted(comment.position or comment.original_position) for comment in found]
 
     def _with_job(self, check: Check, commit: str) -> Check:
-        """Complete a check that comes from Gitea Actions, by making its URL absolute.
+        """Return `check` with extra details if it is a Gitea Actions job.
 
-        A failed check also gets its `job_id`, which is needed to download the log.
+        Its URL is made absolute. A failed check also gets its `job_id`, which is needed to download the log.
         """
         if (page := self._job_page(check)) is None:
             return check

@@ -1,8 +1,8 @@
 """Find out who may push to a Gitea repository.
 
-Only administrators can query another account's permissions. Other tokens can list the possible assignees, but
-that list includes members of read-only teams. An assignee is therefore trusted only if team or ownership data
-confirms write access.
+Gitea shows another account's permissions only to administrators. Without admin rights, this module starts
+from the accounts that can be assigned to issues. Those include read-only team members, so write access is
+then confirmed from team or ownership data.
 """
 
 from __future__ import annotations

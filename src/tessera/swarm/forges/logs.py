@@ -19,7 +19,7 @@ _GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
 
 
 def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
-    """Return up to `chars_max` characters of a CI log, leading up to the last failed step."""
+    """Return the last `chars_max` characters of a CI log, ignoring output after the last failure."""
     recent: deque[str] = deque()
     chars = 0
     failure: list[str] = []

@@ -1,7 +1,7 @@
 """The interface to one repository on a forge (GitHub, Gitea or Forgejo), and its data types.
 
-Writes are never retried automatically, because a response can be lost and the forge cannot detect a repeated
-or outdated write. After `ForgeUnavailable`, the caller must check whether its write took effect.
+Writes are never retried automatically, because a write whose response was lost would be applied twice. After
+`ForgeUnavailable`, the caller must check whether its write took effect.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ class Forge(Protocol):
         """The repository's OWNER/NAME."""
 
     def check_access(self) -> list[str]:
-        """Check that the token and the repository allow what the settings need. Return warnings."""
+        """Check that the token has the access that the `[forge]` settings need. Return warnings."""
 
     def login(self) -> str:
         """Return the name of the token's account."""

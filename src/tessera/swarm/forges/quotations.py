@@ -29,5 +29,5 @@ def without_untrusted(reply: Comment, others: Sequence[Comment], is_trusted: Cal
 
 
 def _letters(text: str) -> str:
-    """Remove spaces and markup, which differ between a text and its quotation."""
+    """Keep only the letters and digits of `text`, so that comparisons ignore formatting."""
     return _MARKS.sub("", text)

@@ -63,7 +63,7 @@ class RestForge(ABC):
         """Run the token permission checks that only this kind of forge needs. Return warnings."""
 
     def check_access(self) -> list[str]:
-        """Check that the token and the repository allow what the settings need. Return warnings."""
+        """Check that the token has the access that the `[forge]` settings need. Return warnings."""
         login, repository = self.login(), self._repository()
         if repository.archived:
             raise ForgeError(f"{self.repository} is archived: unarchive it, or change `url` under [forge]")
@@ -221,10 +221,10 @@ class RestForge(ABC):
         return self._client.get(self._path, documents.Repository)
 
     def _configured_name(self, repository: str) -> str:
-        """Normalize an OWNER/NAME from the API, so that it can be compared with `self.repository`.
+        """Return `self.repository` if the OWNER/NAME in `repository` refers to this repository.
 
-        The API may report this repository in a different case, or under a new name after a rename. The names
-        of other repositories are returned unchanged.
+        The API may report the name in a different case, or a new name after a rename. The names of other
+        repositories are returned unchanged.
         """
         name = repository.lower()
         is_same = name == self.repository.lower() or name == self._repository().full_name.lower()

@@ -1,8 +1,9 @@
-"""The git directory that agents, setup commands, hooks and the check use inside a worktree.
+"""The untrusted git directory of a worktree, used by agents, setup commands, hooks and tests.
 
-It borrows the objects of Tessera's private clone and has a snapshot of the clone's refs. Untrusted commands
-may change anything in it, so Tessera never runs git there and follows no symbolic link in it. Tessera keeps a
-second, trusted git directory for each worktree, and the `exchange` module syncs the two.
+It shares the objects of Tessera's private clone through git alternates, and has a snapshot of the clone's
+refs. Untrusted commands may change anything in it, so Tessera never runs git there and follows no symbolic
+link in it. Tessera keeps a second, trusted git directory for each worktree, and the `exchange` module syncs
+the two.
 
 Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
 """
@@ -56,11 +57,11 @@ class AgentRepository:
 
     @property
     def is_sandboxed(self) -> bool:
-        """True if `configure` has prepared the repository for a sandbox."""
+        """True if this git directory is configured for use inside a sandbox."""
         return (self.provided / _SANDBOXED).exists()
 
     def create(self) -> None:
-        """Set up the agent's git directory: config, ignore rules, refs, hooks and borrowed objects.
+        """Set up the agent's git directory: config, ignore rules, refs, hooks and object alternates.
 
         Existing settings and commits are kept. The caller must write HEAD and the index.
         """
@@ -86,8 +87,7 @@ class AgentRepository:
     def refresh(self, keep: Iterable[str] = ()) -> None:
         """Update the agent's git directory with the current refs, hooks and `info/` files.
 
-        They are copied from Tessera's private clone and the user's repository. The checked-out branch and the
-        refs in `keep` are not overwritten.
+        The checked-out branch and the refs in `keep` are not overwritten.
         """
         clone = self._clone
         refs = clone.git.refs()
@@ -144,7 +144,7 @@ class AgentRepository:
         return [*readable, *filter(None, [clone.git_crypt_keys()])], [self.path]
 
     def borrow(self, objects: Path) -> None:
-        """Let the sandbox read `objects`, a directory outside it that holds a submodule's git objects."""
+        """Give the sandbox read access to `objects`, a submodule's git object directory."""
         with suppress(FileExistsError):
             (self.provided / f"borrowed-{hashlib.sha256(bytes(objects)).hexdigest()}").symlink_to(objects)
 
@@ -199,8 +199,8 @@ class AgentRepository:
     def _write_config(self) -> None:
         """Create the agent's git config if it is missing, and migrate an older worktree.
 
-        In earlier releases, agents used Tessera's own git directory. The settings and unfinished operations
-        that they left there are moved to the agent's git directory.
+        Older Tessera releases used one git directory per worktree, shared with the agent. Settings and
+        unfinished operations (such as a rebase) are moved from there to the agent's own git directory.
         """
         earlier = [self._trusted / EARLIER_CONFIG, self._trusted / "config.worktree"]
         if not os.path.lexists(self.path / "config"):

@@ -17,7 +17,10 @@ class Branches:
         self._clone = clone
 
     def prefix(self) -> str:
-        """Return the prefix for new task branches: `tessera/`, or `tessera-agents/` if that is taken."""
+        """Return the prefix for new task branches, normally `tessera/`.
+
+        If a branch named `tessera` exists, git forbids that prefix, so `tessera-agents/` is used.
+        """
         usual, alternative = BRANCH_PREFIXES
         conflicting = HEADS + usual.rstrip("/")
         is_taken = any(git.resolve(conflicting) for git in (self._checkout.git, self._clone.git))
@@ -25,7 +28,7 @@ class Branches:
 
     @staticmethod
     def is_task_branch(branch: str) -> bool:
-        """Return True if a branch has one of Tessera's prefixes."""
+        """Return True if `branch` is named like a task branch, such as `tessera/TASK/1`."""
         return branch.startswith(BRANCH_PREFIXES)
 
     def of_task(self, name: str) -> dict[str, str]:
@@ -74,7 +77,7 @@ class Branches:
         return is_gone
 
     def collect_garbage(self) -> None:
-        """Drop the clone's copies of branches that the user has deleted, and let git pack the clone.
+        """Delete task branches from the private clone if the user has deleted them, then run `git gc`.
 
         Call this only while no agent is running.
         """

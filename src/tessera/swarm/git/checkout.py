@@ -58,9 +58,9 @@ class Checkout:
         return ref.removeprefix(HEADS)
 
     def commit_of(self, name: str) -> str:
-        """Return the commit of a branch, or else of any other revision with this name.
+        """Resolve `name` to a commit id, preferring a branch over a tag or other revision.
 
-        Raise `InvalidRequest` if there is none.
+        Raise `InvalidRequest` if it does not exist.
         """
         commit = self.git.resolve(HEADS + name) or self.git.resolve(name)
         if commit is None:
@@ -68,7 +68,7 @@ class Checkout:
         return commit
 
     def task_branches(self, *filters: str) -> dict[str, str]:
-        """Map the names of agents' branches to their commits. `filters` are options of `git for-each-ref`."""
+        """Map the names of agents' branches to their commits. `filters` go to `git for-each-ref`."""
         refs = self.git.refs(*filters, *TASK_BRANCHES)
         return {ref.removeprefix(HEADS): commit for ref, commit in refs.items()}
 

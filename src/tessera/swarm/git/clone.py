@@ -1,7 +1,7 @@
 """Tessera's private clone of the user's repository. It owns every worktree.
 
-Worktrees that were attached to the user's repository would add branches, objects and locks to it. Only
-Tessera writes to the clone. Agents and other commands in a worktree get a separate git directory
+A separate clone keeps agents' temporary branches, objects and locks out of the user's repository. Only
+Tessera writes to the clone. Agents and other commands in a worktree get their own git directory
 (`AgentRepository`).
 
 Before each task, the clone copies the checkout's settings, so that filters, identities and signing work as
@@ -48,7 +48,7 @@ class Clone:
     """Tessera's private, bare clone of the user's repository. Agents' worktrees belong to it.
 
     Attributes:
-        user_settings: All git settings that applied in the checkout at the last refresh.
+        user_settings: A copy of all the git settings in effect in the user's checkout.
         format_settings: The settings that describe the repository's format and its file system.
         inherited_config: A config file that passes the checkout's repository-specific git settings on to
             agents.
@@ -115,7 +115,10 @@ class Clone:
         return content_of(self._checkout.root / os.path.expanduser(name))
 
     def used_by_git(self, names: Iterable[str]) -> list[str]:
-        """Return the paths in `names` that the user's git configuration executes or loads."""
+        """Return the files in `names` that git may run or load because of the user's git config.
+
+        Examples are filter scripts, included config files and programs on the `PATH`.
+        """
         root, entries = self._checkout.root, _config(self._checkout.git)
         files = [root / ".lfsconfig"]
         for _, origin, (key, value) in entries:
@@ -214,8 +217,8 @@ class Clone:
     def _write_config(self, local: list[Setting]) -> None:
         """Rewrite the clone's git config so that it holds only Tessera's settings.
 
-        In earlier releases, agents could add settings to this file. Any such settings are moved to a file in
-        each existing worktree's git directory, so that its agent keeps them.
+        Older Tessera releases let agents add settings to the clone's config. Those settings are saved in each
+        existing worktree's git directory, so that agents keep them.
         """
         includes = [("include.path", name) for name in (_INHERITED_CONFIG, _OWN_CONFIG)]
         kept = [*includes, *self.format_settings, ("extensions.worktreeconfig", "true")]
@@ -268,7 +271,7 @@ def files_in(directory: Path) -> Iterator[tuple[str, bytes, int]]:
 
 
 def replace_file(file: Path, content: bytes) -> None:
-    """Atomically write one of Tessera's own files, unless it has this content already."""
+    """Atomically write `content` to `file`, unless the file already has that content."""
     if not file.exists() or file.read_bytes() != content:
         file.parent.mkdir(exist_ok=True)
         with atomic_write(file, sync=False) as output:

@@ -177,7 +177,10 @@ class Git:
         return commit == descendant or self.succeeds("merge-base", "--is-ancestor", commit, descendant)
 
     def merges_cleanly(self, one: str, other: str) -> bool:
-        """Return True if two commits merge without conflicts. Before git 2.38, False may be wrong."""
+        """Return True if two commits merge without conflicts.
+
+        With git older than 2.38, this may return False even for a clean merge.
+        """
         return self.is_ancestor(one, other) or self.succeeds("merge-tree", "--write-tree", one, other)
 
     def refs(self, *args: str) -> dict[str, str]:

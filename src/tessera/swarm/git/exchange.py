@@ -1,9 +1,8 @@
 """Sync a worktree's two git directories: the agent's untrusted one and Tessera's own.
 
-An exchange (one sync) covers HEAD, the task's branch, the state of a merge, and the index. Each item is
-compared with its value after the previous sync. If the agent changed the item, it is verified and copied to
-Tessera's directory. Otherwise Tessera's value is copied to the agent's directory. Every step is idempotent,
-so the next sync completes an interrupted one.
+A sync covers HEAD, the task's branch, any merge in progress, and the index. Items that the agent has changed
+since the last sync are verified and copied to Tessera's directory. All other items are copied in the opposite
+direction. Every step is idempotent, so the next sync completes an interrupted one.
 
 Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
 """
@@ -69,10 +68,10 @@ class Exchange:
         return ref_files.head_ref(self._own) or (HEADS + branch if branch else None)
 
     def synchronize(self) -> None:
-        """Copy changes to HEAD, the task's branch and the index between the agent and Tessera.
+        """Sync the agent's and Tessera's git directories for this worktree, in both directions.
 
-        Each has its own git directory for the worktree. If the agent's new commits have missing or corrupt
-        objects, discard those commits and raise `GitError`. The working files are kept.
+        The sync covers HEAD, the task's branch and the index. If the agent's new commits have missing or
+        corrupt objects, discard those commits and raise `GitError`. The working files are kept.
         """
         with locked(self._own / "tessera-exchange.mutex"):
             stored, record = content_of(self._own / RECORD), _Record()
@@ -242,5 +241,5 @@ def _signature(git_dir: Path) -> str | None:
 
 
 def is_plain_path(name: str) -> bool:
-    """Return False if a path from an index could lead out of the worktree or into `.git`."""
+    """Return True if the relative path `name` stays inside the worktree and out of `.git`."""
     return {"", ".", "..", ".git"}.isdisjoint(name.lower().split("/"))

@@ -4,8 +4,8 @@ Git checks a path and then opens it. In between, a process in the worktree could
 symbolic link. While such processes may be running, git therefore works on a mirror: a hard-linked copy of the
 worktree that no sandbox can reach.
 
-Two simpler defenses would fail. A sandboxed git can still write its own config, so a link could redirect a
-write there. A paused process can resume itself with a timer that sends SIGCONT.
+Running git itself in the sandbox would not help, because a symlink could still redirect a write to git's own
+config. Nor would pausing the processes, because a process can set a timer that resumes it with SIGCONT.
 """
 
 from __future__ import annotations
@@ -40,10 +40,11 @@ _Listing = dict[bytes, int]  # the inode number of each path, with parents first
 
 
 class Mirror:
-    """A private, hard-linked copy of a worktree, in which Tessera can run git safely.
+    """A private copy of a worktree, where Tessera runs git while an agent's processes are alive.
 
-    In the real worktree, an agent's process could swap a directory for a symlink while git runs, and so make
-    git access files outside the sandbox.
+    In the real worktree, a process could swap a directory for a symlink while git runs, and so make git
+    access files outside the sandbox. The copy shares file contents through hard links, but has its own
+    directories, which agents cannot reach.
     """
 
     def __init__(self, worktree: Path, path: Path, git_dir: Path) -> None:
@@ -63,10 +64,11 @@ class Mirror:
 
     @contextmanager
     def files_for(self, command: str, directory: Path) -> Iterator[Path]:
-        """Context manager that yields a safe directory in which to run the git subcommand `command`.
+        """Context manager that yields the working directory to use for the git subcommand `command`.
 
-        This is normally `directory` itself. While an agent's processes are running and could tamper with it,
-        a private hard-linked copy is yielded instead. Git's changes are copied back on exit.
+        This is normally `directory`, in the agent's worktree. While the agent's processes are running, they
+        could swap a subdirectory for a symlink, so a private copy of the worktree is used instead. Git's
+        changes are copied back on exit.
         """
         if command in _IGNORE_FILES:
             yield directory
@@ -97,7 +99,7 @@ class Mirror:
         return any(started(int(pid)) == start for pid, _, start in identities)
 
     def _update(self) -> _Listing:
-        """Update the mirror directory to match the worktree. Return each path's inode number."""
+        """Bring the private copy of the worktree up to date. Return the inode number of each path."""
         self._path.mkdir(parents=True, exist_ok=True)
         wanted, present = _listing(self._worktree), _listing(self._path)
         for name in reversed(list(present)):
@@ -109,7 +111,7 @@ class Mirror:
         return present
 
     def _add(self, name: str, inode: int) -> int | None:
-        """Add the worktree's path `name` to the hard-linked copy, and return its inode number.
+        """Link the path `name` into the private copy of the worktree, and return its inode number.
 
         Return None if the path has disappeared or is a special file, such as a pipe.
         """
@@ -128,7 +130,7 @@ class Mirror:
         return None
 
     def _copy_back(self) -> None:
-        """Copy the changes that git made in this mirror back to the real worktree.
+        """Apply to the real worktree the changes that git made in the private copy.
 
         Git replaces files instead of editing them, so a changed file is recognized by its new inode number.
         """

@@ -20,9 +20,10 @@ _SOURCE: Final = re.compile(rf"^{SOURCE_TRAILER}: ([0-9a-f]+)$", re.MULTILINE)
 
 
 def replacements(git: Git, tip: str, *since: str) -> dict[str, str]:
-    """Map each squashed or rebased commit to its replacement in the history of `tip`.
+    """Map the ids of agents' original commits to the squashed or rebased commits that replaced them.
 
-    The search stops at any commit in `since`. Commits in `since` that do not exist are ignored.
+    The pairs are read from `Source-Commit` trailers in the history of `tip`. The history of the commits in
+    `since` is skipped.
     """
     entries = git.fields(
         *("log", "-z", "--format=%H%n%B", "--fixed-strings", f"--grep={SOURCE_TRAILER}: "),
@@ -42,9 +43,9 @@ def automatic_merge_message(subject: str, tree: str) -> str:
 def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *since: str) -> list[str]:
     """Return the ancestors of `commit` that were already squashed or rebased into `tip`.
 
-    Git does not know that they are merged, so merging `commit` could report false conflicts. `includes` lists
-    the other tasks' commits that `commit` builds on. Only those commits, and the merge commits that combine
-    them, are considered.
+    Git does not know that they are merged, so merging `commit` could report false conflicts. The candidates
+    are the commits in `includes` (work from other tasks that `commit` builds on) and the merge commits that
+    combine them.
     """
     replaced = replacements(git, tip, *since) if includes else {}
     parts = [part for part in includes if part in replaced and git.is_ancestor(part, commit)]

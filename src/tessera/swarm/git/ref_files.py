@@ -18,7 +18,7 @@ _ON_BRANCH: Final = re.compile(SYMBOLIC + r"(refs/[^\x00-\x20~^:]+)")
 
 
 def text(git_dir: Path, name: str) -> str | None:
-    """Return a file's content without the final newline, or None if it is not a readable regular file."""
+    """Read the file `name` in `git_dir`, without its final newline. Return None if it is unreadable."""
     content = untrusted_files.read(git_dir, name, TEXT_BYTES_MAX)
     return None if content is None else os.fsdecode(content).removesuffix("\n")
 

@@ -162,7 +162,7 @@ class Remote:
         return self._clone.import_commit(commit)
 
     def delete_work(self, commits: Collection[str]) -> None:
-        """Delete the refs of `commits` under `refs/tessera/finished/` on the remote. Ignore failures."""
+        """Delete the temporary remote refs that shared `commits` with other machines. Ignore failures."""
         refspecs = [f":{WORK_REFS}{commit}" for commit in commits]
         if refspecs:
             self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
@@ -193,7 +193,7 @@ class Remote:
             self._git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
 
     def _fetched_ref(self, branch: str) -> str:
-        """Return the ref whose reflog records where the remote's branch has been."""
+        """Return the local ref that tracks the remote's `branch`. Its reflog lists the earlier tips."""
         return FETCHED_REFS + hashlib.sha256(f"{self.name} {branch}".encode()).hexdigest()[:12]
 
 

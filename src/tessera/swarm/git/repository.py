@@ -1,4 +1,4 @@
-"""Everything that a swarm needs from git, for one checkout and one target branch."""
+"""A swarm's entry point to git: the user's checkout, Tessera's private clone and the remote."""
 
 from __future__ import annotations
 
@@ -96,9 +96,11 @@ class Repository:
     def starting_point(self) -> str:
         """Fetch, and return the commit from which a new task starts.
 
-        This is normally the tip of the remote's target branch. The local target branch is used instead if
-        there is no remote, or if it is ahead and pull requests are off. Raise `GitError` if the remote is
-        unreachable.
+        This is normally the tip of the remote's target branch. The local branch is used if there is no
+        remote. It is also used if it has unpushed commits on top of the remote's, unless pull requests are
+        enabled.
+
+        Raise `GitError` if the remote is unreachable.
         """
         remote = self.remote.fetch(self.target) if self.remote else None
         local = self.local_target()
@@ -125,7 +127,10 @@ class Repository:
         return not git.run("rev-list", "-1", "--stdin", remote, stdin=excluded)
 
     def obtain(self, commit: str) -> bool:
-        """Copy a task's commit from the user's repository or the remote. Return False if it is not found."""
+        """Fetch `commit` into Tessera's private clone, from the user's repository or the remote.
+
+        Return False if the commit is not found.
+        """
         if not commit.isalnum():  # it comes from the store, and must not be taken for an option
             return False
         return self.clone.import_commit(commit) or (

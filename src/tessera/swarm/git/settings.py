@@ -1,4 +1,4 @@
-"""Derive git settings from the user's: one set for Tessera's own commands, and one for a sandbox."""
+"""Adapt the user's git config for use in a sandbox and in Tessera's own git commands."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def without_credentials(settings: Iterable[Setting]) -> Iterator[Setting]:
 
 
 def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) -> Iterator[Setting]:
-    """Yield overrides that keep a worktree's files from deciding what git executes or connects to.
+    """Yield git config overrides so that Tessera's git commands never run an agent's scripts.
 
     Git normally starts the user's filters, merge drivers, signers and credential helpers in the worktree,
     where a relative path could name an agent's script. The overrides resolve such paths against the user's
@@ -95,7 +95,10 @@ def for_tessera(settings: Sequence[Setting], root: Path, lfs_directory: Path) ->
 
 
 def words_of_command(key: str, value: str) -> list[str]:
-    """Split the command in a git setting's `value` into words that might be file paths."""
+    """Return the possible file paths in a git setting that holds a command, such as a filter.
+
+    Return an empty list if the setting `key` does not hold a command.
+    """
     kinds = (_FILTER, _MERGE_DRIVER, _PROGRAM, _COMMAND, _CREDENTIAL_HELPER, _TRANSFER)
     if not any(kind.fullmatch(key) for kind in kinds):
         return []
@@ -123,7 +126,7 @@ def quoted(text: str) -> str:
 
 
 def _anchored(command: str, root: Path) -> str:
-    """Rewrite the relative file paths in a shell command as absolute paths under `root`."""
+    """Rewrite the relative file paths in the shell `command` as absolute paths under `root`."""
 
     def anchor(match: re.Match[str]) -> str:
         word = match[2]

@@ -22,9 +22,9 @@ def find(directory: Path, pattern: str) -> list[Path]:
 
 
 def remove(locks: Iterable[Path], directories: Sequence[Path]) -> bool:
-    """Remove each lock file that no process can be holding. Return True if none is left.
+    """Delete the stale files among the git lock files `locks`. Return True if all are gone.
 
-    `directories` are the places in which a git process could be working on the repository.
+    A lock is kept if a process has it open, or if a git process running in one of `directories` may own it.
     """
     all_removed = True
     for lock in locks:
@@ -40,8 +40,8 @@ def remove(locks: Iterable[Path], directories: Sequence[Path]) -> bool:
 def may_be_held(lock: Path, written_at: float, directories: Sequence[Path]) -> bool:
     """Return True if a process may still own the git lock file `lock`.
 
-    The owner could be a process that has the file open. It could also be any older git process in
-    `directories`, because git can hold a lock without keeping the file open.
+    Only processes that started before the lock was written (`written_at`) count. Such a process may own the
+    lock if it has the file open, or if it is a git process running in one of `directories`.
     """
     for process in psutil.process_iter():
         with suppress(psutil.Error, OSError):  # the process has exited or belongs to another user

@@ -59,7 +59,7 @@ class Worktree:
         git_dir: Tessera's git directory for the worktree. It is deleted with the worktree, so it is also the
             place for Tessera's notes about the worktree.
         agent: The separate git directory for the agent and other untrusted commands.
-        git: Runs Tessera's git commands, and syncs their commits and index with `agent`.
+        git: Runs Tessera's git commands in the worktree. It keeps the two git directories in sync.
         mirror: A private copy of the files. Tessera runs git there while an agent's processes could tamper
             with `path`.
         private: The directory for this worktree's private data, including `agent` and `mirror`.
@@ -100,7 +100,7 @@ class Worktree:
         self.agent.configure(is_sandboxed=is_sandboxed)
 
     def refresh_agent(self) -> None:
-        """Update the agent's git directory with the private clone's current refs.
+        """Give the agent an up-to-date view of the repository's branches and tags.
 
         The state of any unfinished rebase, cherry-pick or bisect is discarded.
         """
@@ -158,7 +158,8 @@ class Worktree:
     def staged_since(self, base: str) -> Iterator[None]:
         """Context manager that points HEAD at `base`, so that all changes since `base` appear staged.
 
-        Everything must be committed on a branch. If this process is killed, call `recover_head`.
+        Before entering, a branch must be checked out, with no uncommitted changes. If this process is killed
+        inside the block, call `recover_head`.
         """
         ref = self.git.text("symbolic-ref", "HEAD")
         with atomic_write(self.git_dir / _REAL_HEAD, sync=False) as file:
@@ -171,7 +172,10 @@ class Worktree:
             (self.git_dir / _REAL_HEAD).unlink()
 
     def recover_head(self) -> None:
-        """Check out the task's branch again if a crash inside `staged_since` left HEAD detached."""
+        """Check out the task's branch again if Tessera crashed while HEAD was temporarily detached.
+
+        The `staged_since` context manager detaches HEAD in this way.
+        """
         if ref := content_of(self.git_dir / _REAL_HEAD).decode():
             self.git.run("symbolic-ref", "HEAD", ref)
             self.git.run("read-tree", "--reset", "-u", "HEAD")
@@ -213,8 +217,8 @@ class Worktree:
     def stage(self, *, new_files: bool = True) -> None:
         """Stage the agent's changes.
 
-        Changes made by the setup command are skipped. Files that merely look modified because of line-ending
-        rules are skipped too.
+        Changes made by the `setup` command in `swarm.toml` are skipped. So are files that only look modified
+        because of line-ending rules.
         """
         self._mark_generated()
         self._reveal_hidden_files()
@@ -265,9 +269,10 @@ class Worktree:
     def generating(self) -> Iterator[None]:
         """Context manager that excludes the file changes made inside the `with` block from commits.
 
-        Use it around a setup command. New files become git-ignored in this worktree. A changed tracked file,
-        such as a lock file, is left out unless it changes again. Earlier uncommitted work is not affected.
-        The changes are excluded even if this process is killed inside the block.
+        Use it around the workspace's setup command. New files become git-ignored in this worktree. A tracked
+        file that the block changes, such as `package-lock.json`, is committed only if it is edited
+        afterwards. Earlier uncommitted work is not affected. This holds even if the process is killed inside
+        the block.
         """
         if self.is_empty():  # with a repaired link, it would look as if an agent had deleted every file
             self.path.mkdir(parents=True, exist_ok=True)
@@ -346,7 +351,10 @@ class Worktree:
         return [name for _, name in changes if name not in conflicts]
 
     def _untouched(self) -> list[str]:
-        """Return the files that git reports as modified only because of setup or line-ending rules."""
+        """Return the files that git reports as modified, but that the agent has not edited.
+
+        Either the workspace's setup command changed them, or they only differ under git's line-ending rules.
+        """
         generated: dict[bytes, bytes] = {}
         with suppress(OSError, msgspec.DecodeError):
             generated = msgspec.msgpack.decode((self.git_dir / _GENERATED).read_bytes())

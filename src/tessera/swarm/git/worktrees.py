@@ -42,7 +42,7 @@ class TaskBranch(Struct, frozen=True):
 
 
 class Worktrees:
-    """All worktrees of the private clone."""
+    """Creates, finds and removes the git worktrees in which agents and checks run."""
 
     def __init__(
         self, checkout: Checkout, clone: Clone, branches: Branches, say: Callable[[str], object], sign: bool
@@ -111,9 +111,9 @@ class Worktrees:
     def creating(self, name: str, commit: str, task_id: str) -> Iterator[tuple[Worktree, int]]:
         """Context manager that adds an empty worktree to the clone and yields `(worktree, lock_fd)`.
 
-        The `with` block must check out the files. Pass `lock_fd` to child processes, so that the worktree
-        stays locked while they run. Unlike `git worktree add`, this never shows a half-created git directory
-        to a concurrent git command.
+        The caller must check out the files inside the `with` block. Pass `lock_fd` to child processes, so
+        that the worktree stays locked while they run. Unlike `git worktree add`, this creates the git
+        directory atomically, so concurrent git commands are safe.
         """
         worktree, partial = Worktree(self._clone, name), self._clone.state / "worktree.partial"
         with locked(self._clone.state / "worktrees.lock"):
@@ -166,9 +166,10 @@ class Worktrees:
             self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
     def _publish_abandoned_branch(self, worktree: Worktree, current: str | None) -> None:
-        """Copy the task's branch to the user's repository if the agent has switched away from it.
+        """Save the task's branch to the user's repository, in case it is no longer checked out.
 
-        For example, an agent that stops in the middle of a rebase leaves HEAD detached.
+        Saving only HEAD would then miss the branch's commits. This happens, for example, when an agent stops
+        in the middle of a rebase.
         """
         file = worktree.git_dir / BRANCH_FILE
         if file.exists() and (branch := file.read_text()) != current:
@@ -186,10 +187,9 @@ class Worktrees:
 
     @staticmethod
     def _was_detached_at(worktree: Worktree, commit: str) -> bool:
-        """Return True if `detach` has already saved this worktree at `commit`.
+        """Return True if Tessera itself detached the worktree's HEAD at `commit`.
 
-        Searching the branches for `commit` would not be enough, because a branch is deleted after a squash
-        merge.
+        Tessera saves the work to a branch before detaching, so `commit` does not need to be saved again.
         """
         file = worktree.git_dir / _DETACHED_AT
         return file.exists() and file.read_text() == commit
@@ -237,7 +237,7 @@ class Worktrees:
         return True
 
     def _unregister(self, worktree: Worktree) -> None:
-        """Remove a worktree's git directory in one rename, so that git never sees a part of it."""
+        """Delete a worktree's git directory. It is moved away first, so git never sees it half deleted."""
         remove_tree(worktree.private)
         partial = self._clone.state / "worktree.partial"
         remove_tree(partial)
@@ -252,7 +252,10 @@ class Worktrees:
 
 @contextmanager
 def _directory_lock(worktree: Worktree, *, wait: bool) -> Iterator[bool]:
-    """Lock a worktree against concurrent creation and removal. Yield False if it is locked already."""
+    """Context manager that locks a worktree against concurrent creation and removal.
+
+    Yield True if the lock was acquired. With `wait=False`, yield False instead of waiting for the lock.
+    """
     descriptor = os.open(worktree.git_dir, os.O_RDONLY)
     try:
         if wait:

@@ -1,4 +1,4 @@
-"""Combine the toolchains of a checkout into one setup command, one check and one environment."""
+"""Detect a project's package managers and build tools, and derive its setup and test commands."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ class _Remote(NamedTuple):
 
 
 def detect(checkout: Checkout, remote: str, env: Mapping[str, str]) -> config.Forge | None:
-    """Return the forge of a remote, which is a name or a URL, or None if it is not a supported one."""
+    """Identify the hosting service behind `remote`, a remote's name or URL. None if unsupported."""
     rewritten = checkout.git.text("ls-remote", "--get-url", "--", remote)  # applies `insteadOf`, offline
     written = checkout.git.text("config", "--get", f"remote.{remote}.url", exit_codes=(0, 1))
     # A rewritten URL can be a mirror's, and a written one can be an abbreviation.
@@ -83,7 +83,7 @@ def probe(root: str) -> Kind | None:
 
 
 def _parse(url: str) -> _Remote | None:
-    """Parse a remote's URL, and drop its login. Return None for a local path."""
+    """Parse a remote's URL, dropping any user name and password. Return None for a local path."""
     if scp_style := _SCP_STYLE.fullmatch(url):
         url = f"ssh://{scp_style[1]}/{scp_style[2]}"
     try:

@@ -114,7 +114,10 @@ def _pip(directory: Directory) -> tuple[Toolchain, bool] | None:
 
 
 def _without_manifest(directory: Directory, runner: str | None) -> Toolchain | None:
-    """Return a toolchain that runs the tests with the installed Python, or None if there are no tests."""
+    """Return the test settings for a Python project with no `pyproject.toml` or similar file.
+
+    The tests run with the installed `python3`. Return None if there are no tests.
+    """
     tests = [name for name in _test_files(directory) if name.startswith(("tests/", "test_"))]
     if not runner or not tests:
         return None
@@ -147,7 +150,7 @@ def _test_files(directory: Directory) -> list[str]:
 
 
 def _test_commands(runner: str, program: str) -> tuple[str, ...]:
-    """Return the usual spellings of a test runner's command, without arguments."""
+    """Return the common ways to invoke a test runner, such as `pytest` and `python -m pytest`."""
     arguments = " ".join(runner.split()[:2])
     commands = [f"{python} {arguments}" for python in ("python", "python3", _PYTHON)]
     short = "pytest" if arguments == "-m pytest" else commands[0]

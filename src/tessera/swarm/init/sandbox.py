@@ -24,9 +24,10 @@ class SandboxPlan(Struct, frozen=True):
 
 
 def plan(wanted: bool | None, toolchains: Iterable[Toolchain]) -> SandboxPlan:
-    """Turn the sandbox on if it works, unless `wanted` is False.
+    """Decide whether `tessera init` enables the sandbox.
 
-    Raise `SandboxUnavailable` if `wanted` is True and the sandbox does not work.
+    By default it is enabled if it works on this machine. `wanted=False` disables it. With `wanted=True`,
+    raise `SandboxUnavailable` if it does not work.
     """
     try:
         sandbox = Sandbox.open(config.Sandbox(enabled=wanted is not False), lambda _: None)

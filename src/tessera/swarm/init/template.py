@@ -180,7 +180,10 @@ def _section(*lines: str | None) -> str:
 
 
 def _setting(name: str, value: object, comment: str = "", *, example: object = None) -> str | None:
-    """Format a setting. Without a value, return its example as a comment, or None if it has no example."""
+    """Format a `name = value` line for `swarm.toml`.
+
+    If `value` is None, return a commented-out line that shows `example`, or None if there is no example.
+    """
     if value is None:
         return None if example is None else _with_comment(f"# {name} = {_toml(example)}", comment)
     line = f"{name} = {_toml(value)}"
@@ -199,5 +202,5 @@ def _with_comment(line: str, comment: str) -> str:
 
 
 def _toml(value: object) -> str:
-    """Format a string, number, boolean or list. TOML differs from JSON in how it escapes some characters."""
+    """Format a string, number, boolean or list as a TOML value."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -69,7 +69,7 @@ class Directory:
 
 
 def table(document: Any, *keys: str) -> dict[str, Any]:
-    """Return the table at a path of keys, or an empty one if the value is missing or not a table."""
+    """Return the nested dict `document[key1][key2]...`, or `{}` if it is missing or not a dict."""
     for key in keys:
         document = table(document).get(key)
     return document if isinstance(document, dict) else {}

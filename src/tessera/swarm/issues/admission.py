@@ -32,7 +32,7 @@ class Decision:
 
 @dataclass
 class Admission:
-    """Creates tasks for new issues with the `[forge.issues]` label, during one poll of the forge."""
+    """Creates tasks for newly labelled issues. Each poll of the forge uses a new instance."""
 
     forge: Forge
     tasks: IssueTasks

@@ -39,7 +39,7 @@ _UNFINISHED: Final = (Status.TO_DO, Status.WAITING, Status.BLOCKED)
 
 @dataclass
 class _Memory:
-    """What earlier polls have learned about an issue."""
+    """State about one issue that is cached between polls of the forge."""
 
     admit_at_us: int | None = None  # its author may still be adding dependencies
     reported: Report | None = None
@@ -122,10 +122,9 @@ class IssueSource:
         self._is_settled &= all(self._memory[number].held for number in new)
 
     def _is_cleared(self, number: int) -> bool:
-        """Return True if a new issue has waited long enough to become a task.
+        """Return True if issue `number` has waited long enough for its task to be created.
 
-        The wait is one poll interval from the issue's last edit, which gives its author time to add
-        dependencies.
+        Issues wait for up to one poll interval, which gives the author time to add dependencies.
         """
         memory, now_us = self._memory[number], self._runtime.now_us()
         if memory.admit_at_us is None:
@@ -150,10 +149,7 @@ class IssueSource:
             self._start_if_unblocked(number, task.blockage)
 
     def _was_reopened(self, number: int, landing: TaskView) -> bool:
-        """Return True if issue `number` was reopened after its work was merged.
-
-        For a pull request, the forge's merge time is used, because the store records the merge later.
-        """
+        """Return True if issue `number` was reopened after its work was merged by the task `landing`."""
         if (reopened_at := self._forge.reopened_at(number)) is None:
             return False
         link = link_of(self._store, landing)
@@ -161,7 +157,10 @@ class IssueSource:
         return instant_us(reopened_at) >= instant_us(merged_at or landing.updated_at)
 
     def _start_if_unblocked(self, number: int, blockage: blocked.Blockage) -> None:
-        """Start a task despite its failed dependencies, if their forge issues have all been closed."""
+        """Start a blocked task if the issues that it depends on have all been closed.
+
+        The tasks for those issues have failed, but closing an issue means that its work is no longer awaited.
+        """
         needed = self._store.task(blockage.question.task_id).depends_on
         origins = [origin_in(self._store.task(task_id).brief) for task_id in needed]
         if any(each and each.number in self._listed for each in origins):
@@ -202,8 +201,8 @@ class IssueSource:
     def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:
         """Return True if issue `number` may have been closed by the merge of its own task.
 
-        The forge can close the issue before the store records the merge, and the task must not be cancelled
-        then.
+        Closing an issue normally cancels its task. But a merge can close the issue before the store has
+        recorded that merge, and then the task must be left to finish.
         """
         if link := link_of(self._store, self._store.task(task.last.task_id)):
             return self._forge.pull_request(link.number).state == "merged"
@@ -230,7 +229,11 @@ class IssueSource:
         memory.held_until_us = self._runtime.elapsed_us() + HOLD_POLLS * self._poll_us
 
     def _is_held(self, number: int) -> bool:
-        """Return True if this poll should skip issue `number`, because a recent `_hold` still applies."""
+        """Return True if issue `number` is paused, so that this poll should skip it.
+
+        An issue is paused for several polls after an error, or when its task cannot be created or started
+        yet. A change to the issue ends the pause.
+        """
         memory = self._memory[number]
         if self._runtime.elapsed_us() >= memory.held_until_us or memory.held != self._version_of(number):
             memory.held = None

@@ -1,6 +1,6 @@
 """Maintain the single comment on an issue that shows the status of the issue's task.
 
-Anyone may be able to read it, so it never quotes an error or an agent's output.
+The comment may be public, so it never quotes an error or an agent's output.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _MARKER: Final = re.compile(r"<!-- tessera status(?: task=(\S+))?( ended)? -->")
 
 @dataclass(frozen=True)
 class Report:
-    """The content of a status comment."""
+    """The content of the comment that Tessera posts on an issue to show the status of its task."""
 
     text: str
     task_id: str | None = None
@@ -38,16 +38,16 @@ class Report:
 
     @property
     def body(self) -> str:
-        """The comment's Markdown. It starts with a hidden marker."""
+        """This report as Markdown, starting with an HTML comment that identifies it as Tessera's."""
         fields = (f" task={self.task_id}" if self.task_id else "") + (" ended" if self.has_ended else "")
         footer = f"\n\nTask `{self.task_id}`" if self.task_id else ""
         return f"<!-- tessera status{fields} -->\n**Tessera:** {self.text}{footer}"
 
 
 def read(forge: Forge, comments: Sequence[Comment]) -> Report | None:
-    """Read the task id and ended flag that are hidden in an issue's status comment.
+    """Find Tessera's status comment among an issue's `comments`, and parse its hidden metadata.
 
-    Return None if `comments` has no status comment.
+    Only `task_id` and `has_ended` are set in the result. Return None if there is no status comment.
     """
     for comment in _own(forge, comments):
         if marker := _MARKER.match(comment.body):
@@ -133,8 +133,7 @@ def _awaited_by(store: Tessera, task_id: str) -> list[str]:
 def _subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
     """Yield the current state of each subtask of `task`.
 
-    A finished subtask with no branch to merge may have delegated its work, so its own subtasks are yielded
-    too.
+    If a subtask finished without a branch to merge, its own subtasks are yielded too.
     """
     for member in landing_tasks.lineage_of(store, task):
         for subtask in filter(None, (resolution.resolve(store, child) for child in member.children)):

@@ -1,8 +1,8 @@
 """Create, find and cancel the tasks that belong to a repository's issues.
 
-An issue's task has the id `NAME-issue-NUMBER`, so it is created only once. When the issue is closed or loses
-the `[forge.issues]` label, a note is added to the task. If the issue is later reopened or labelled again, it
-gets a new task whose id ends in `.2`, then `.3`, and so on.
+An issue's task has the fixed id `NAME-issue-NUMBER`, which prevents duplicates. When the issue is closed or
+loses the `[forge.issues]` label, a note marks the task as ended. If the issue is later reopened or labelled
+again, it gets a new task whose id ends in `.2`, then `.3`, and so on.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class IssueTasks:
         return True
 
     def has_ended(self, task: UserTask) -> bool:
-        """Return True if a task's issue has been closed or has lost its label."""
+        """Return True if `task` was marked as ended, for example because its issue was closed."""
         if (task_id := id_of(task)) not in self._ended:
             self._ended[task_id] = any(map(self._has_note, task.task_ids))
         return self._ended[task_id]
@@ -107,10 +107,7 @@ class IssueTasks:
 
 
 def latest_id(task: UserTask) -> str:
-    """Return the id of the newest task among `task`'s retries and review rounds.
-
-    Older tasks may have been deleted by the retention policy.
-    """
+    """Return the id of the newest task among `task`'s retries and review rounds."""
     return task.task_ids[-1]
 
 

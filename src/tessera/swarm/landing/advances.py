@@ -1,7 +1,7 @@
-"""Save a record of each update of the target branch, just before the merge queue makes it.
+"""Record each merge just before the merge queue moves ("advances") the target branch.
 
-After a crash, git history shows that work was merged, but not whether Tessera made that commit or checked it.
-The saved record, an `Advance`, supplies both facts.
+After a crash, git history shows only that the work was merged. The saved record also shows that Tessera made
+the commit, and which check it passed.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _KEY: Final = "advance"
 class Advance(Struct, frozen=True, omit_defaults=True):
     """A record that the merge queue is about to merge one agent's branch as `commit`.
 
-    The update has happened if the target branch contains `commit`.
+    The record is saved first, so the merge has only happened if the target branch contains `commit`.
     """
 
     base: str  # the commit to which the branch was added; equal to `commit` if that changed nothing
@@ -33,11 +33,14 @@ class Advance(Struct, frozen=True, omit_defaults=True):
 
 
 def save(context: Context, advance: Advance) -> None:
-    """Save `advance` with the current merge task. Do nothing if the task's lease is lost."""
+    """Record that the target branch is about to move to `advance.commit`, for use after a crash.
+
+    The record is stored in the current merge task's checkpoint. Do nothing if the task's lease is lost.
+    """
     with suppress(StaleLease):
         checkpoint.save(context, _KEY, advance)
 
 
 def read(context: Context) -> Advance | None:
-    """Return the `Advance` that was last saved with the current merge task, or None."""
+    """Return this merge task's record of the commit that it was about to merge, or None."""
     return msgspec.convert(checkpoint.read(context, _KEY), Advance | None)

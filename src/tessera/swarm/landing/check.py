@@ -97,7 +97,7 @@ class Checker:
         Raises:
             Stopped: `should_stop` returned True.
             Blocked: The worktree cannot be created, or the sandbox is not available.
-            Failed: The check was killed, which indicates nothing about the commit.
+            Failed: The check was killed before it gave a result, perhaps for lack of memory.
         """
         settings = self._repository.landing
         try:

@@ -1,4 +1,4 @@
-"""Apply checked commits to the target branch, either locally or by pushing to the remote."""
+"""Move the target branch to commits that passed the tests, locally or by pushing to the remote."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ class Destination:
         self._say = say
 
     def base(self) -> Base:
-        """Return a snapshot of the target branch to merge onto. May raise `Blocked`."""
+        """Return a snapshot of the target branch to merge onto.
+
+        The subclass for remotes raises `Blocked` if, for example, the remote is unreachable.
+        """
         self._branch.recover()
         commit = self._repository.local_target()
         return Base(commit, commit)
@@ -64,7 +67,7 @@ class Destination:
         return obstacle is None
 
     def forget(self, works: Sequence[Work]) -> None:
-        """Delete the temporary remote refs of merged commits. Without a remote, this does nothing."""
+        """Clean up on the remote after `works` are merged. Without a remote, this does nothing."""
 
     def sync_checkout(self) -> None:
         """Fast-forward the user's branch to the remote's. Without a remote, this does nothing."""
@@ -88,7 +91,8 @@ class RemoteDestination(Destination):
     def base(self) -> Base:
         """Fetch the remote's target branch, and return the commit on which to build the next merges.
 
-        That commit also includes the user's unpushed commits, unless pull requests are in use.
+        If the user has unpushed commits, they are combined with the remote's, unless pull requests are in
+        use.
         """
         repository, target = self._repository, self._repository.target
         self._branch.recover()
@@ -103,7 +107,7 @@ class RemoteDestination(Destination):
         return Base(local if git.is_ancestor(tip, local) else self._merge(tip, local), tip)
 
     def require_clear(self, before: str, after: str) -> None:
-        """Do nothing, because a push cannot overwrite the user's uncommitted changes."""
+        """Skip the base class's check for uncommitted changes, because a push cannot overwrite them."""
 
     def advance(self, base: Base, commit: str) -> bool:
         """Push a checked commit. Return False if the remote has moved.
@@ -137,7 +141,7 @@ class RemoteDestination(Destination):
         return True
 
     def forget(self, works: Sequence[Work]) -> None:
-        """Delete the temporary remote refs to which the agents pushed these now merged commits."""
+        """Delete the temporary remote refs that shared `works` between machines until they were merged."""
         self._remote.delete_work({commit for work in works for commit in (work.commit, *work.includes)})
 
     def sync_checkout(self) -> None:
@@ -155,7 +159,10 @@ class RemoteDestination(Destination):
             raise Blocked(Kind.REMOTE, f"cannot fetch {self._name}: {error}") from error
 
     def _follow(self, tip: str) -> None:
-        """Fast-forward the user's branch to `tip`. On failure, print each new warning once."""
+        """Fast-forward the user's branch to `tip`, or print a warning if that is not possible.
+
+        The same warning is not printed twice in a row.
+        """
         try:
             warning = self._fast_forward(tip)
         except (GitError, GitKilled) as error:  # the work has landed nevertheless
@@ -185,7 +192,7 @@ class RemoteDestination(Destination):
         return None
 
     def _merge(self, tip: str, local: str) -> str:
-        """Merge the user's unpushed commits with the remote's new ones."""
+        """Merge the user's unpushed commit `local` into the remote's `tip`, and return the merge commit."""
         repository, target = self._repository, self._repository.target
         if (tip, local) not in self._merged:
             checker = Checker(repository, Workspaces(repository, Workspace(), self._say))
@@ -203,7 +210,7 @@ class RemoteDestination(Destination):
 
 
 def for_repository(repository: Repository, say: Callable[[str], object]) -> Destination:
-    """Return the `Destination` for merged commits: the remote if `push` is set, otherwise local."""
+    """Return the `Destination` for merged commits: the remote if one is configured, else local."""
     if repository.remote is None:
         return Destination(repository, say)
     return RemoteDestination(repository, repository.remote, say)

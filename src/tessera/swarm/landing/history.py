@@ -110,8 +110,9 @@ class History:
     ) -> str | None:
         """Cherry-pick the range `commits` onto `onto`, adding `trailers`, and return the new tip.
 
-        Return None if there is a conflict, if a commit is an automatic work-in-progress commit, or if the
-        final files differ from the expected `tree`.
+        Return None if there is a conflict, or if the final files differ from the expected `tree`. Also return
+        None if the range has one of Tessera's work-in-progress commits, which do not belong in the target
+        branch.
         """
         log = ("log", "-z", "--reverse", "--topo-order", "--no-merges", "--date=raw")
         fields = self._git.fields(*log, "--format=%H%x00%an%x00%ae%x00%ad%x00%B", commits, "--")

@@ -125,7 +125,7 @@ class MergeQueue:
                 self._results[candidate] = result
 
     def _step(self) -> None:
-        """Merge and check one batch, then land it or narrow down why it fails."""
+        """Merge and test one batch of branches. Deliver it if it passes, and bisect it if it fails."""
         group: list[Candidate] = []
         try:
             if not self._suspects:
@@ -154,7 +154,7 @@ class MergeQueue:
             self._runtime.sleep(STORE_RETRY_SECONDS)
 
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
-        """Return the branches in `group` that still need merging, and mark the others as finished."""
+        """Finish the branches in `group` that are already in the target branch, and return the rest."""
         git, landed = self._repository.clone.git, {}
         self._unticked.clear()
         for candidate in group:
@@ -210,8 +210,8 @@ class MergeQueue:
     def _add(self, worktree: Worktree, base: Base, tip: str, candidate: Candidate) -> str | Outcome:
         """Merge `candidate` onto `tip`, and return the new commit.
 
-        If the branch conflicts or lacks an approval, return an `Outcome` that says so. Commits are cached, so
-        that bisection and retries need not create and sign them again.
+        If the branch conflicts or lacks an approval, return an `Outcome` that says so. The new commit is
+        cached for reuse during bisection and retries.
         """
         git, work = self._repository.clone.git, candidate.work
         if held := hold_for_approval(self._repository, candidate, base.commit):
@@ -276,7 +276,7 @@ class MergeQueue:
     def _is_broken(self, base: Base, group: Sequence[Candidate]) -> bool:
         """Return True if the target branch at `base` is known to fail the check.
 
-        If the last failure is old enough, run the check again first.
+        A known failure is rechecked from time to time, so this may run the check.
         """
         if self._broken is not None and self._broken.commit != base.commit:
             self._broken = None
@@ -293,11 +293,13 @@ class MergeQueue:
         self._broken = _BrokenTarget(base.commit, failure, recheck_at_us, tried) if failure else None
 
     def _blame(self, candidate: Candidate, failure: CheckFailure, base: Base) -> None:
-        """Handle a branch that failed the check as the only branch in its batch.
+        """Decide whether the branch or the target branch is to blame for a failed check.
 
-        If the target branch passes the check, return the branch to its agent. If the target branch fails too,
-        ask a person. As an exception, a branch that changes the failure gets one more try, because its task
-        may be to fix that failure.
+        If the target branch passes the check without `candidate`, return the branch to its agent. If both
+        fail, ask a person.
+
+        If both fail but with different errors, the agent first gets one more try, because its task may be to
+        fix the target branch.
         """
         if self._broken is None:
             self._check_base(base, [candidate])
@@ -324,7 +326,7 @@ class MergeQueue:
         self._decide([candidate], NeedsChanges(failure.describe("the merged state")))
 
     def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:
-        """Give each merged branch its `Landed` result, which releases its waiting thread.
+        """Report success for each merged branch, so that its pending call to `land` returns.
 
         `landed` maps each branch to its commit on the target branch. `before` is the target branch's commit
         before the batch, and is used to count each branch's changed files.

@@ -1,4 +1,4 @@
-"""Handle one merge task: run preliminary steps such as review, merge, and act on the outcome."""
+"""Run one merge task: get the branch reviewed if required, merge it, and act on the outcome."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Candidate:
 
     @property
     def is_unchanged(self) -> bool:
-        """True if the task changed no files, so the merge only ticks its checkbox in the plan file."""
+        """True if the task changed no files, so that it only has to be marked as done in its plan file."""
         return tasks.UNCHANGED in self.context.lease.brief
 
     @property
@@ -60,7 +60,10 @@ class Stage(Protocol):
     """A step that a branch must pass before it is merged, such as review."""
 
     def __call__(self, candidate: Candidate, /) -> Outcome | None:
-        """Return None to let the branch pass, or the outcome that stops it. May raise `Blocked`."""
+        """Return None to let the branch pass, or an outcome such as `NeedsChanges` to hold it back.
+
+        Raise `Blocked` for a problem that is not the branch's fault, such as an unreachable remote.
+        """
 
 
 class Target(Protocol):

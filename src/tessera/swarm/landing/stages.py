@@ -26,7 +26,7 @@ _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads t
 
 @dataclass(frozen=True)
 class FetchWork:
-    """A pre-merge step that copies the agent's commit to the private clone, fetching if necessary."""
+    """A pre-merge step that fetches the agent's commit from the user's repository or the remote."""
 
     repository: Repository
     destination: Destination
@@ -46,9 +46,9 @@ class FetchWork:
 def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -> Outcome | None:
     """Require a person's approval if a merge adds unexpected commits or alters sandbox settings.
 
-    Unexpected commits appear if the work started on another branch, the target branch was rewritten, or a
-    dependency's merge was cancelled. Call this before every merge attempt, because these things can change
-    while a branch waits.
+    Unexpected commits appear if the work started on another branch, if the target branch was rewritten, or if
+    the work builds on a dependency whose own merge was cancelled. Call this before every merge attempt,
+    because these things can change while a branch waits.
 
     Return None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
@@ -99,10 +99,10 @@ def _ask(candidate: Candidate, question: str) -> Outcome | None:
 
 
 def _changed_settings(repository: Repository, base: str, commit: str) -> list[str]:
-    """Return the sandbox configuration files that merging `commit` into `base` could change.
+    """Return the files that control sandbox access and would change if `commit` were merged.
 
-    These are `.worktreeinclude` and any `swarm.toml`. If the user's checkout has either as a symlink, the
-    link's target counts too.
+    These are any `swarm.toml`, and `.worktreeinclude`, which selects the files to copy into worktrees.
+    Symlinks to these settings are followed in the user's checkout.
     """
     git, root = repository.clone.git, repository.root
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
@@ -119,7 +119,7 @@ def _changed_settings(repository: Repository, base: str, commit: str) -> list[st
 
 
 def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
-    """Return the branches whose merge was cancelled, but whose commits `candidate` builds on."""
+    """Return the branches that would be merged along with `candidate` despite being cancelled."""
     store, includes = candidate.context.store, candidate.work.includes
     cancelled = tasks.cancelled_prerequisites(store, candidate.task) if includes else []
     return [

@@ -48,10 +48,10 @@ def define_queue_for(store: Tessera, queue: str) -> str:
 
 
 def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks: Sequence[str]) -> None:
-    """Enqueue a task that will merge the branch of `task_id` once `task_id` has finished.
+    """Enqueue a merge task, which runs once the agent's task `task_id` has finished.
 
-    Call this before submitting the result of `task_id`, so that a crash cannot leave the branch unmerged.
-    `locks` are that task's exclusive locks. They are reused if an agent has to fix the branch.
+    Call this before submitting the agent's result, so that a crash cannot leave the branch unmerged. If the
+    branch later needs a fix, the follow-up task takes the exclusive locks in `locks`.
     """
     store.enqueue(
         queue=queue_for(queue),
@@ -64,9 +64,10 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
 
 
 def enqueue_tick(store: Tessera, queue: str, task_id: str, title: str, base: str) -> None:
-    """Enqueue a merge task that only ticks a task's checkbox in its Markdown plan.
+    """Enqueue a commit that marks `task_id` as done in the Markdown plan that it came from.
 
-    Use this for a task that finished without changing anything since the commit `base`.
+    Use this if the task finished without changing anything since the commit `base`, and so has no branch to
+    merge.
     """
     store.enqueue(
         queue=queue_for(queue),
@@ -96,8 +97,7 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
 def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
     """Return the follow-up task that was enqueued to fix `task`'s branch, or None if there is none.
 
-    A branch can need several rounds of fixes. If the retention policy has deleted this round's task, return
-    the task of the next round that is still stored.
+    If the retention policy has deleted that task, return the next follow-up task that is still stored.
     """
     returned = split_brief(task.brief)[1]
     times = returned.times if returned else 0
@@ -145,9 +145,9 @@ def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
 
 
 def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
-    """Return the tasks that `task` builds on and whose merge was cancelled.
+    """Return the dependencies and subtasks of `task` that had their merge cancelled.
 
-    The search follows dependencies and subtasks recursively.
+    Indirect dependencies and subtasks are included.
     """
     cancelled, todo, seen = [], lineage_of(store, task), set[str]()
     while todo:
@@ -165,10 +165,10 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
 
 
 def _landing_state(store: Tessera, task: TaskView) -> str:
-    """Return "landed" if `task`'s branch was merged, or else the state of the step it has reached.
+    """Return the merge status of `task`'s branch: "landed", or a task state such as "ready" or "dead".
 
-    That step is the task that merges the branch, or a task in which an agent fixes the branch. A rejected
-    review counts as "cancelled".
+    The task state is that of the merge task or, while an agent is fixing the branch, of the follow-up task. A
+    rejected review counts as "cancelled".
     """
     landing = store.task(landing_id(task.task_id), follow=True)
     if landing.state != "done":

@@ -1,8 +1,8 @@
 """Tick a merged task's checkbox in the Markdown plan that the task came from.
 
-If the plan is on the target branch, the tick is added to the task's merge commit before the check runs.
-Agents' branches thus need not edit the plan, where they would conflict with each other. If the plan is not
-committed, or has uncommitted changes, the file on disk is ticked after the merge instead.
+If the plan is committed on the target branch, Tessera adds the tick to the task's merge commit before the
+check runs. Leaving this to agents would cause conflicts, because all their branches would edit the same file.
+If the plan is untracked or has uncommitted changes, the file on disk is edited after the merge instead.
 
 Ticking is safe to repeat after a crash, and a failure to tick never stops a merge.
 """
@@ -29,7 +29,10 @@ _REGULAR_FILES: Final = ("100644", "100755")
 
 
 class Ticks:
-    """Ticks the checkboxes of merged tasks in their Markdown plans, if `[landing]` sets `tick`."""
+    """Marks merged tasks as done (`- [x]`) in the Markdown plans that they came from.
+
+    This is enabled by `tick = true` under `[landing]` in `swarm.toml`.
+    """
 
     def __init__(self, repository: Repository, history: History, say: Callable[[str], object]) -> None:
         self._repository = repository
@@ -40,22 +43,22 @@ class Ticks:
         self._commits: dict[tuple[str, str], str] = {}  # reused, so that a passed check is not repeated
 
     def is_missing(self, tip: str, candidate: Candidate) -> bool:
-        """Return True if a commit is still needed to tick the task's checkbox in the plan at `tip`."""
+        """Return True if `candidate` still has to be marked as done in its Markdown plan at commit `tip`."""
         return candidate not in self._given_up and self._ticked_tree(tip, candidate) is not None
 
     def give_up(self, candidate: Candidate) -> None:
-        """Stop trying to tick this task's checkbox, and warn the user.
+        """Stop trying to mark `candidate` as done in its Markdown plan, and warn the user.
 
-        Call this if the edit to the plan file makes the `[landing]` check command fail.
+        Call this if ticking the plan's checkbox makes the user's check command fail.
         """
         self._given_up.add(candidate)
         self._warn(candidate, "the check fails")
 
     def add(self, before: str, after: str, candidate: Candidate) -> str:
-        """Add the tick of the task's checkbox to its merge commit, and return the amended commit.
+        """Amend the merge commit `after` to mark `candidate` as done in its Markdown plan.
 
-        `after` is the merge commit, and `before` is the commit that the task was merged onto. If they are
-        equal, the tick gets a commit of its own. If there is nothing to tick, return `after`.
+        Return the new commit, or `after` if there is nothing to tick. `before` is the commit before the
+        merge. If the merge added no commit (`before == after`), a new commit is created instead of amending.
         """
         tree = self._ticked_tree(after, candidate)
         if tree is None:
@@ -88,7 +91,7 @@ class Ticks:
             self._warn(candidate, error)
 
     def _ticked_tree(self, commit: str, candidate: Candidate) -> str | None:
-        """Create a git tree with the files of `commit` and the task's checkbox ticked. Return its id.
+        """Return the id of `commit`'s git tree, edited to mark `candidate` as done in its Markdown plan.
 
         Return None if there is nothing to tick, or if the user's plan file has uncommitted changes.
         """
@@ -154,7 +157,10 @@ class Ticks:
 
 
 def _is_task(candidate: Candidate, task_id: str) -> bool:
-    """Return True if the task `task_id` exists. If the store cannot be queried, assume it does."""
+    """Return True if the task `task_id` exists, or if the store cannot be queried.
+
+    `candidate` only provides the connection to the store.
+    """
     try:
         candidate.context.store.task(task_id)
     except TesseraError as error:

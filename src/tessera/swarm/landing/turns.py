@@ -1,7 +1,7 @@
 """Make merge workers (landers) take turns, so that only one at a time works on a queue.
 
-A worker claims no merge task while another worker has a lease on any. If two workers claim at the same
-moment, at least one of them notices before its next batch and backs off.
+A worker does not claim a merge task while another worker holds one. If two workers claim at the same moment,
+at least one sees the other's lease before it starts merging, and backs off.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ GATHER_POLL_SECONDS: Final = 0.2
 
 
 class Turns:
-    """Makes merge workers take turns, and briefly delays a batch so that more branches can join."""
+    """Decides when a merge worker may merge, so that only one worker merges at a time.
+
+    It also waits briefly for more finished branches, so that they can be tested together.
+    """
 
     def __init__(self, spec: WorkerSpec, store: Tessera, runtime: Runtime, batch_size: int) -> None:
         self._spec = spec
@@ -42,8 +45,8 @@ class Turns:
     async def may_claim(self) -> float:
         """Return 0 if the worker may claim a merge task now, or else the seconds to wait.
 
-        An idle worker tries once per poll interval. After it gets a task, it may try again immediately. It
-        must wait while another merge worker is active.
+        Claims are limited to one per poll interval, except right after a successful claim. No claim is
+        allowed while another merge worker is active.
         """
         try:
             async with asyncio.timeout(2 * POLL_SECONDS), self._polling:
@@ -56,7 +59,7 @@ class Turns:
         return POLL_SECONDS if await asyncio.to_thread(self.other_lander) else 0
 
     def claimed(self) -> None:
-        """Record a successful claim, so that `may_claim` skips its next wait and the batch fills fast."""
+        """Record that a merge task was claimed, so that the next claim can follow without a delay."""
         self._has_claimed = True
 
     def other_lander(self) -> bool:
@@ -73,7 +76,7 @@ class Turns:
         return False
 
     def wait_for_more(self, waiting: Callable[[], int]) -> None:
-        """Delay a batch briefly while other tasks are in progress, so that more branches can join it.
+        """Wait briefly for running agents to finish, so that more branches can be tested together.
 
         `waiting` returns the number of branches that are already in the merge queue.
         """

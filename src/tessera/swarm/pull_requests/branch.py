@@ -33,7 +33,8 @@ RECHECK_US: Final = 300 * SECOND_US  # how long a failure of the check is rememb
 class Branches:
     """Builds, checks, pushes and deletes the branches of pull requests.
 
-    In all methods, `tip` is the target branch's latest commit and `head` is the pull request's.
+    In all methods, `tip` is the latest commit of the target branch, and `head` is the latest commit of the
+    pull request.
     """
 
     def __init__(
@@ -49,14 +50,20 @@ class Branches:
         self._failures: dict[str, tuple[int, CheckFailure]] = {}  # by tree, with the time of expiry
 
     def fetch(self, branch: str) -> str | None:
-        """Return the commit of a branch on the remote, if it exists. May raise `Blocked`."""
+        """Fetch `branch` from the remote and return its commit, or None if it does not exist.
+
+        Raise `Blocked` if the remote is unreachable.
+        """
         try:
             return self._remote.fetch(branch)
         except GitError as error:
             raise Blocked(Kind.REMOTE, f"cannot fetch {branch} on {self._remote.label}: {error}") from error
 
     def tip(self) -> str:
-        """Fetch the target branch from the remote, and return its commit. May raise `Blocked`."""
+        """Fetch the target branch from the remote, and return its commit.
+
+        Raise `Blocked` if the remote is unreachable or does not have the branch.
+        """
         target, remote = self._repository.target, self._remote
         if (tip := self.fetch(target)) is None:
             advice = f"Run: git push {remote.argument} {target}"
@@ -79,7 +86,7 @@ class Branches:
         return True
 
     def tree(self, commit: str) -> str:
-        """Return a commit's tree."""
+        """Return the id of `commit`'s git tree."""
         return self._git.text("rev-parse", f"{commit}^{{tree}}")
 
     def first_commit(self, candidate: Candidate, tip: str) -> str | NeedsChanges:
@@ -102,11 +109,16 @@ class Branches:
         return work.commit if is_needless_merge else added
 
     def next_commit(self, candidate: Candidate, tip: str, head: str, known: str | None) -> str | NeedsChanges:
-        """Build the next commit of a pull request from the agent's fixes.
+        """Build the commit that adds an agent's fixes to an existing pull request.
 
-        The commit goes on top of `head`, the pull request's latest commit, and also merges `tip`, the target
-        branch's. `known` is what `head` was when the agent started. Return `head` if the agent changed
-        nothing, and `NeedsChanges` if there are conflicts.
+        Args:
+            candidate: The agent's fixes.
+            tip: The target branch's latest commit, which is merged in too.
+            head: The pull request's latest commit, on which the new commit is built.
+            known: The pull request's latest commit at the time when the agent started.
+
+        Returns:
+            The new commit, `head` if the agent changed nothing, or `NeedsChanges` if there are conflicts.
         """
         work = candidate.work
         with self._checker.worktree(head) as worktree:
@@ -151,8 +163,8 @@ class Branches:
     def has_all_of(self, tip: str, commit: str, known: str | None) -> bool:
         """Return True if the target branch's `tip` already contains every change in `commit`.
 
-        `known` is an earlier commit of the pull request. It is treated as merged, which avoids false
-        conflicts after a squash or rebase.
+        Call this after the pull request has been merged. `known` is one of its commits. Passing it avoids
+        false conflicts if the pull request was squashed or rebased.
         """
         with self._checker.worktree(tip) as worktree:
             merged = self._merge(worktree, self._replacing(tip, known, commit), commit)
@@ -191,8 +203,8 @@ class Branches:
     def clean_up(self, candidate: Candidate, branch: str, head: str, sources: Collection[str]) -> None:
         """Delete a finished pull request's remote branch, provided that it is still at `head`.
 
-        `sources` lists the agents' commits that went into the pull request. The temporary remote refs and
-        local task branches that point to them are deleted too.
+        `sources` lists the agents' commits that went into the pull request. Their local task branches are
+        deleted too, as are the remote refs that shared them between machines.
         """
         self._remote.delete_branch(branch, head)
         self._remote.delete_work(sources)
@@ -214,11 +226,11 @@ class Branches:
         return failure
 
     def _replacing(self, commit: str, known: str | None, work: str) -> str:
-        """Return a stand-in for `commit` into which the agent's commit `work` merges correctly.
+        """Prepare `commit` so that merging `work` into it gives no false conflicts after a squash.
 
-        `work` builds on `known`, an earlier commit of the pull request. If `known` was squashed or rebased
-        into `commit`, git would report false conflicts, so the stand-in has `known` as an extra parent.
-        Otherwise `commit` itself is returned.
+        `work` builds on the commit `known`. If `known` was squashed or rebased into `commit`, git no longer
+        sees it as a common ancestor. In that case, return a temporary commit that has both as parents.
+        Otherwise return `commit`.
         """
         if known is None or self._git.is_ancestor(known, commit) or not self._git.is_ancestor(known, work):
             return commit

@@ -25,18 +25,18 @@ REFUSALS_COUNTED_MAX: Final = 10
 
 
 class Merger:
-    """Merges pull requests one at a time, because each merge makes the others' checks outdated."""
+    """Merges pull requests one at a time, because each merge invalidates the others' test results."""
 
     def __init__(self) -> None:
         self._turn = threading.Lock()
 
     def merge(self, visit: Visit, pull_request: PullRequest, if_refused: Awaited) -> Outcome | str | None:
-        """Merge `pull_request` on the forge, after checking a trial merge locally.
+        """Merge `pull_request` on the forge, after running the check command on a local trial merge.
+
+        If the forge refuses the merge, the task's status says that it is waiting for `if_refused`.
 
         Returns:
-            None if the pull request was merged, the error text if the check command failed, or an `Outcome`
-            if
-            the merge must be tried again later.
+            None on success. If the check fails, its error text. If a retry is needed, an `Outcome`.
         """
         if visit.state.refusals and visit.now_us < (retry_at_us := _retry_at_us(visit)):
             return visit.wait(if_refused, retry_at_us)
@@ -82,9 +82,9 @@ def _retry_at_us(visit: Visit) -> int:
 
 
 def _strategy(visit: Visit, head: str, tip: str) -> Strategy:
-    """Return the configured merge strategy, but squash instead of rebasing a branch with merges.
+    """Return the configured merge strategy, or "squash" if rebasing would lose information.
 
-    A rebase would drop the merge commits and their conflict resolutions.
+    Rebasing drops a branch's merge commits, along with their conflict resolutions.
     """
     repository = visit.services.repository
     strategy = repository.landing.strategy or "merge"
@@ -94,7 +94,10 @@ def _strategy(visit: Visit, head: str, tip: str) -> Strategy:
 
 
 def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
-    """Clean up after a pull request that has been merged, and return the outcome."""
+    """Clean up after a merged pull request, and return `Landed`.
+
+    Return `Refused` if a person merged it into a branch other than the target branch.
+    """
     repository, forge, work = visit.services.repository, visit.forge, visit.candidate.work
     git, head, url = repository.clone.git, pull_request.head, pull_request.url
     assert repository.remote is not None
@@ -109,8 +112,8 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         raise Blocked(
             Kind.REMOTE,
             f"{url} was merged as {commit[:12]}, but {repository.target} on {repository.remote.label} lacks"
-            " that commit. Restore it or, if it was removed on purpose, cancel this merge task with"
-            " `tessera tasks cancel`.",
+            " that commit. Push the commit to that branch again. If it was removed on purpose, cancel this"
+            " merge task with `tessera tasks cancel`.",
         )
     approvals = feedback.approvals(forge, forge.reviews(pull_request.number), head)
     checked = [Checked(check.name, head, check.state) for check in forge.checks(head)]

@@ -24,7 +24,8 @@ from tessera.swarm.runners.task_costs import used_by
 def push(visit: Visit) -> Outcome | None:
     """Run the local check on the agent's work, and push the work to the pull request's branch.
 
-    Return None once the branch contains the work, and otherwise the outcome that prevented the push.
+    Return None on success. Otherwise return an outcome that says what happens next, such as `NeedsChanges` if
+    the check failed.
     """
     outcome = _push(visit)
     record = visit.state.record
@@ -42,7 +43,10 @@ def push(visit: Visit) -> Outcome | None:
 
 
 def close(visit: Visit, refused: Refused) -> Refused:
-    """Close the pull request, if any, after a person refused its changes. Return `refused` as is."""
+    """Close the task's pull request, if any, because a person has rejected the agent's work.
+
+    Return `refused` unchanged.
+    """
     if (number := visit.state.record.number) is not None:
         text = "A person has refused the agent's latest changes, which ends the task."
         texts.comment_once(visit.forge, number, "refused", visit.candidate.task.task_id, text)

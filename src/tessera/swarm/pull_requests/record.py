@@ -12,8 +12,9 @@ BRANCH_PREFIX: Final = "tessera-pr/"
 class Record(Struct, frozen=True, omit_defaults=True):
     """A task's pull request, and the feedback on it that has already been handled.
 
-    When the pull request needs changes, a new task is enqueued for the agent, with this record in its input.
-    One atomic write thus delivers the feedback and marks it as handled.
+    When the pull request needs changes, the agent gets a new task whose input holds both the feedback and
+    this record, with that feedback listed in `handled`. A crash therefore cannot lose feedback or deliver it
+    twice.
     """
 
     branch: str

@@ -21,7 +21,8 @@ from tessera.swarm.pull_requests.visit import Visit
 def hold(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outcome | None:
     """Hold back a pull request until it has the approvals that `[review]` requires.
 
-    Return None if it has them all, and otherwise the outcome for the merge task.
+    Return None if it has them all. Otherwise return `Postponed` or `NeedsApproval` while a review is pending,
+    `NeedsChanges` if changes are needed, or `Refused` if the work was rejected.
     """
     state, outcome = visit.state, review(visit.candidate)
     if isinstance(outcome, Refused):

@@ -1,4 +1,4 @@
-"""Send a pull request's feedback to its agent to fix, or escalate the feedback to a person."""
+"""Respond to a pull request's comments, CI failures and conflicts, by asking an agent or a person."""
 
 from __future__ import annotations
 
@@ -48,10 +48,10 @@ class Round:
         )
 
     def decide(self, problems: Mapping[str, str]) -> Outcome | None:
-        """Decide what to do about open feedback: have the agent fix it, ask a person, or wait.
+        """Respond to new review comments and `problems`: have the agent fix them, ask a person, or wait.
 
-        `problems` maps each kind of problem, such as a CI failure, to its details. Return None if no problem
-        or comment blocks the merge.
+        `problems` maps each kind of problem, such as a CI failure, to its details. Return None if there is
+        nothing to respond to.
         """
         visit, state, asked = self._visit, self._state, self._question
         keys = {f"{kind}:{self._head[:12]}" for kind in problems}
@@ -89,7 +89,7 @@ class Round:
 
     @property
     def _is_declined(self) -> bool:
-        """True if a person's comments were sent to the agent, but the agent made no changes."""
+        """True if the agent was given review comments to address, but made no changes."""
         return self._state.is_unchanged and self._state.record.has_requests
 
     def _reasons(self, problems: Mapping[str, str]) -> str:

@@ -30,7 +30,7 @@ _NO_CI: Final = "No job has started. If the repository has no CI, set ci = false
 
 
 class Link(Struct, frozen=True):
-    """A task's pull request, for display."""
+    """The number, URL and status of a task's pull request, for display."""
 
     number: int
     url: str
@@ -42,7 +42,7 @@ class Link(Struct, frozen=True):
 
 
 class State(Struct, omit_defaults=True):
-    """The progress of a pull request's merge task. Times are in microseconds, by the store's clock."""
+    """Tessera's saved progress on one pull request. Times are in microseconds, by the store's clock."""
 
     record: Record
     is_pushed: bool = False  # the branch has this landing's work, or needs nothing of it
@@ -63,7 +63,7 @@ class State(Struct, omit_defaults=True):
 
     @property
     def link(self) -> Link | None:
-        """The pull request, once it exists."""
+        """The pull request's number, URL and status, or None if it has not been opened yet."""
         record = self.record
         return None if record.number is None else Link(record.number, record.url, self.waiting_for)
 
@@ -77,7 +77,7 @@ class State(Struct, omit_defaults=True):
         self.record = msgspec.structs.replace(self.record, **fields)
 
     def handle(self, *keys: str) -> None:
-        """Mark feedback as handled. Each key identifies a comment, review, failure or answer."""
+        """Mark pull request feedback as handled, by keys such as "c123" for comment 123."""
         self.update(handled=tuple(dict.fromkeys((*self.record.handled, *keys))))
 
 
@@ -87,7 +87,7 @@ def load(context: Context) -> State | None:
 
 
 def read(saved: Any) -> State | None:
-    """Return the pull request state in `saved`, a merge task's decoded checkpoint, or None."""
+    """Extract the pull request state from the task checkpoint `saved`. Return None if it has none."""
     try:
         return msgspec.convert(saved[KEY], State)
     except (KeyError, TypeError, msgspec.ValidationError):
@@ -95,7 +95,10 @@ def read(saved: Any) -> State | None:
 
 
 def inherited(task: TaskView) -> Record | None:
-    """If `task` was created to fix a pull request, return that pull request. Otherwise return None."""
+    """Return the pull request details that were passed to `task` in its input, or None.
+
+    Only a follow-up task that fixes an existing pull request has them.
+    """
     returned = split_brief(task.brief)[1]
     return returned.pull_request if returned else None
 

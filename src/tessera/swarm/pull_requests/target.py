@@ -184,7 +184,11 @@ def _ended(visit: Visit, pull_request: PullRequest | None) -> Outcome | None:
 
 
 def _find(visit: Visit) -> PullRequest | None:
-    """Return the task's pull request. Reopen it if it was closed only because the task was cancelled."""
+    """Return the task's pull request, or None if it has none yet.
+
+    Cancelling a task closes its pull request. If the task has since been retried, the pull request is
+    reopened.
+    """
     forge, record, lease = visit.forge, visit.state.record, visit.context.lease
     if record.number is not None:
         pull_request = forge.pull_request(record.number)
@@ -205,10 +209,9 @@ def _find(visit: Visit) -> PullRequest | None:
 
 
 def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
-    """Return keys such as "c123" for any new "task was cancelled" comments by Tessera.
+    """Find Tessera's unhandled "task was cancelled" comments. Return their ids in the form "c123".
 
-    Such a comment shows that Tessera, not a person, closed the pull request. Comments that are already in
-    `visit.handled` are skipped.
+    Such a comment shows that Tessera, not a person, closed the pull request.
     """
     keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
     return [key for key in keys if key not in visit.handled]

@@ -61,7 +61,7 @@ def updated(body: str, section: str) -> str:
 def is_own(comment: Comment) -> bool:
     """Return True if Tessera wrote `comment`, judging by the hidden marker at its start.
 
-    The author cannot be used for this, because Tessera may post with a person's token.
+    Checking the comment's author would not work, because Tessera may post under a person's account.
     """
     return comment.body.startswith(_MARKER)
 
@@ -69,7 +69,8 @@ def is_own(comment: Comment) -> bool:
 def own_comments(forge: Forge, comments: Sequence[Comment], key: str) -> list[Comment]:
     """Return the comments that Tessera posted with the tag `key`, such as "cancelled".
 
-    The tag is in an invisible HTML comment. It counts only if the author is this account or a trusted one.
+    The tag is in an invisible HTML comment. Only comments from Tessera's own account or a trusted account
+    count.
     """
     marked = [each for each in comments if each.body.startswith(f"{_MARKER}{key} ")]
     return [each for each in marked if each.author == forge.login() or forge.is_trusted(each.author)]

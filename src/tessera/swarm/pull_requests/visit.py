@@ -82,7 +82,7 @@ class Visit:
         ]
 
     def record_for_agent(self, *delivered: str) -> Record:
-        """Return the pull request record to give to the follow-up task that fixes the work.
+        """Return the pull request details to pass to the agent that will fix the pull request.
 
         `delivered` identifies the comments and failures that the agent is given, which are marked as handled.
         The pull request's latest commit is also pushed to a temporary ref, so that the agent can fetch it.

@@ -62,8 +62,8 @@ class Watcher:
     def poll(self) -> None:
         """Poll the open pull requests once.
 
-        If a pull request has changed, resume the task that is waiting to merge it. If its task was cancelled,
-        close it. May raise `ForgeError` and the store's errors.
+        Resume the waiting task of each pull request that has changed, and close the pull requests of
+        cancelled tasks. May raise `ForgeError` and the store's errors.
         """
         ready = [task for queue in self._landings for task in tasks_in(self._store, queue, "ready")]
         self._watched = {task.task_id: self._watch(task) for task in ready if task.not_before}

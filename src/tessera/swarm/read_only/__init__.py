@@ -1,1 +1,4 @@
-"""Agents that only read and answer, in a worktree that is thrown away: the planner and the reviewer."""
+"""Agents that study code without changing it: the planner and the reviewer.
+
+They run in a temporary worktree, which is discarded afterwards.
+"""

@@ -31,10 +31,10 @@ _CLAUDE_ASKS_FOR: Final = ("Bash", "Edit", "Write", "NotebookEdit")  # even if t
 
 
 class AcpAgent:
-    """A conversation with an agent program over the Agent Client Protocol (ACP).
+    """A conversation with a planning or reviewing agent over the Agent Client Protocol (ACP).
 
-    In a sandbox, every action is allowed, because the worktree is thrown away. Without a sandbox, only reads
-    are allowed.
+    Without a sandbox, the agent may only read. In a sandbox it may also edit files and run commands, because
+    it works in a temporary copy of the repository that is then discarded.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class AcpAgent:
         say: Callable[[str], object],
         env: Mapping[str, str],
     ) -> None:
-        """Start the program, with its temporary files in `scratch`. Raise `CannotRun` if that fails."""
+        """Start the agent program, with its temporary files in `scratch`. Raise `CannotRun` on failure."""
         self._name = choice.name
         self._budget = budget
         self._worktree = worktree
@@ -79,7 +79,10 @@ class AcpAgent:
         return [self._usage.run] if self._usage.run.session else []
 
     async def ask(self, prompt: str) -> None:
-        """Run one turn. Raise `AgentError` if the program fails or stops, or the budget is spent."""
+        """Send `prompt` and wait for the agent's answer.
+
+        Raise `AgentError` if the agent program fails or stops early, or if its budget is spent.
+        """
         conversation = self._conversation
         try:
             if not conversation.session_id:
@@ -104,7 +107,7 @@ class AcpAgent:
             raise AgentError(message, may_be_limit=False)
 
     async def close(self) -> None:
-        """Cancel the turn, and terminate the program."""
+        """Cancel any prompt in progress, and terminate the agent program."""
         await self._conversation.close()
 
     def _require_budget(self) -> None:

@@ -1,4 +1,4 @@
-"""The interface of a read-only agent, and an implementation that runs a shell command."""
+"""The interface for agents that plan or review code, and an implementation for shell commands."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ class AgentError(Exception):
     def __init__(self, message: str, limit: LimitSignal | None = None, *, may_be_limit: bool = True) -> None:
         """Create the error. `limit` is set if the agent program reported reaching a usage limit.
 
-        Set `may_be_limit` to False to stop callers from inferring a usage limit from the wording of
-        `message`.
+        Callers also search `message` for signs of a usage limit. Pass `may_be_limit=False` to prevent that,
+        for example if the message quotes the agent's own words.
         """
         super().__init__(message)
         self.limit = limit
@@ -45,7 +45,7 @@ class OverBudget(AgentError):
 
 
 class Agent(Protocol):
-    """An agent that answers successive prompts in one worktree."""
+    """An agent that reads a repository and answers prompts about it, such as a code reviewer."""
 
     @property
     def answer(self) -> str:

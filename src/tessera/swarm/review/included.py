@@ -17,7 +17,7 @@ WITHDRAWN: Final = "Tessera (landed with another task)"  # the author of an answ
 
 
 def withdraw_reviews(landed: Candidate) -> None:
-    """Withdraw the review requests for other tasks' commits that were merged as part of `landed`.
+    """Close the pending reviews of other tasks whose commits were included in the branch `landed`.
 
     Those tasks would otherwise keep waiting for a verdict on code that is already merged.
     """

@@ -28,11 +28,12 @@ _WORD: Final = re.compile(r"""[^\s'";|&<>()=]+""")
 
 
 def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) -> None:
-    """Remove the files with which the code under review could control the reviewer agent.
+    """Clean the reviewer's worktree, so that the branch under review cannot influence the reviewer.
 
-    Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are deleted from `worktree`. Any
-    file named in the reviewer's `command` is restored from `onto`, the target branch's commit. `merged` is
-    the trial merge that is checked out.
+    Agent settings and instruction files, such as `.claude/` and `AGENTS.md`, are deleted. Files named in the
+    reviewer's `command` are restored to their version on the target branch.
+
+    `onto` is the target branch's commit, and `merged` is the trial merge that is checked out.
     """
     words = {os.path.normpath(word) for word in _WORD.findall(command)}
     named = {*words, *(str(parent) for word in words for parent in Path(word).parents)}  # may become a link
@@ -46,7 +47,7 @@ def isolate(worktree: Worktree, git: Git, onto: str, merged: str, command: str) 
 
 
 def without_store() -> dict[str, str]:
-    """Return environment overrides that cut an agent off from the store.
+    """Return environment variables that keep an agent from accessing Tessera's store.
 
     They point `TESSERA_STORE` at nothing and blank out credentials, which matters when there is no sandbox.
     """

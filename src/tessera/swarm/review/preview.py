@@ -92,7 +92,7 @@ def merged(
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:
     """Return this task's own commits from earlier review rounds.
 
-    For each round, these are the commit that was returned to the agent and the pull request's head, if any.
+    If the task has a pull request, its head commit from each round is included.
     """
     commits = set[str | None]()
     for task in tasks.lineage_of(candidate.context.store, candidate.task):
@@ -104,7 +104,8 @@ def _earlier_rounds(candidate: Candidate) -> set[str | None]:
 def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
     """Return the ids of the tasks whose work is in `candidate`'s branch.
 
-    The task that the user enqueued comes first. With `has_others`, subtasks and dependencies are included.
+    The task that the user enqueued comes first. Set `has_others` if the branch contains unmerged commits from
+    other tasks, to list its subtasks and dependencies too.
     """
     lineage = tasks.lineage_of(candidate.context.store, candidate.task)
     others = [task_id for task in lineage if has_others for task_id in (*task.children, *task.depends_on)]

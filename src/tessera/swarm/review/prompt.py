@@ -58,10 +58,10 @@ def first(
     """Return the prompt that starts a review.
 
     Args:
-        review_id: The id that the verdict must repeat.
+        review_id: A random id that the reviewer must quote in its verdict, to prevent forgery.
         review: The commit to review.
         diff: Its complete changes.
-        preamble: The user's text for every review.
+        preamble: Extra instructions from `prompt` under `[review]`.
         task: The task's input as text.
         conventions: The text of the target branch's `AGENTS.md` and `CLAUDE.md`.
         earlier: The feedback on the task's earlier commits.

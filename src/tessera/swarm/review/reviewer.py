@@ -58,7 +58,7 @@ class Reviewer:
     """Runs the reviewer agent on a branch's changes and collects its verdict.
 
     Attributes:
-        name: The program and its model.
+        name: The reviewer's display name, made from its agent program and model.
     """
 
     def __init__(
@@ -102,7 +102,7 @@ class Reviewer:
             AgentError: The program failed, and may succeed next time.
             Blocked: The program or its sandbox cannot start.
             GaveUp: The time or the budget is spent, or no verdict could be parsed after several tries.
-            Limited: The account is now paused.
+            Limited: The reviewer's account has reached its usage limit, and has been paused.
             Stopped: The worker is shutting down.
         """
         context, budget = candidate.context, TaskBudget(self._block.task_usd, self._block.task_tokens)

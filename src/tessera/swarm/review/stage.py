@@ -104,7 +104,7 @@ class ReviewStage:
         return self._reviewer is not None and not (review.verdict or review.escalation)
 
     def _prepare(self, candidate: Candidate, saved: Review | None) -> Review | Outcome:
-        """Save the branch's diff for review, and run the reviewer agent if the diff is new to it."""
+        """Save the branch's diff for review, and run the reviewer agent if its verdict is still needed."""
         context = candidate.context
         with self._slot(context):
             if (saved is None or self._needs_agent(saved)) and (seconds := self._delay(candidate)):
@@ -218,7 +218,10 @@ class ReviewStage:
 
 
 def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
-    """Return a person's verdict on exactly this commit and diff, with the person's name."""
+    """Return `(verdict, name)` for the person who answered `review`, or None if no one has.
+
+    Verdicts on a different commit or diff do not count.
+    """
     schema = questions.schema_for(review)
     for asked in reversed(context.store.questions(context.lease.task_id, limit=PAGE_MAX).questions):
         if asked.answer_schema == schema and asked.answered_at and asked.answered_by != WITHDRAWN:
