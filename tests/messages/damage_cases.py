@@ -192,7 +192,7 @@ NODES: dict[str, tuple[Damage, str]] = {
 KEYS: dict[str, tuple[Damage, str]] = {
     "missing": (lambda s: receipt(s).unlink(), "key file is missing for message"),
     "for two rows": (repeated_key, f"key file is missing for message: {OTHER}"),
-    "extra": (foreign_receipt, "ledger does not list idempotency key file"),
+    "extra": (foreign_receipt, "no sent message uses the idempotency key in"),
     "for another row": (
         lambda s: edit_document(receipt(s), recordDigest="0" * 64),
         "does not match the sent message",

@@ -214,7 +214,7 @@ def test_a_new_filename_is_never_a_known_one(mail: Mail, bob: AgentFiles) -> Non
         bob.box("inbox", taken[0]).write_bytes(b"x")
         bob.box("archive", taken[1]).write_bytes(b"y")
         assert mail.send(ALICE, BOB, "hello") == "1800000000000-cccccc.md"
-        with pytest.raises(Unavailable, match="no unused message filename"):
+        with pytest.raises(Unavailable, match="generated filename was taken"):
             mail.send(ALICE, BOB, "hello")
     finally:
         messages.sending.naming.fresh_filename = drawn

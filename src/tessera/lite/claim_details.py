@@ -1,6 +1,7 @@
 """Build the response that gives an agent the task it claimed.
 
-The response reveals the task's content, so build it only in or after the transaction that grants the lease.
+Only the agent that holds the lease may see the task's content. Never build this response before the lease is
+granted.
 """
 
 from __future__ import annotations
@@ -43,10 +44,7 @@ def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Cl
 
 
 def proof_of(claim: ClaimRow) -> Proof | None:
-    """Return the position and hash that let an auditor find `claim` in the claim log.
-
-    Return None if no position has been recorded.
-    """
+    """Return the position and hash of the entry for `claim` in the audit log, or None if unknown."""
     if claim.sequence_number is None:
         return None
     assert claim.running_hash is not None

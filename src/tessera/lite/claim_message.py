@@ -47,7 +47,7 @@ _MESSAGE = re.compile(r"\{" + ",".join(f'"{name}":{form}' for name, form in _FOR
 
 
 class LiteClaim(Struct, frozen=True, gc=False):
-    """A decoded claim message: the log entry with which an agent claims a task."""
+    """An agent's request for a task, as written to the shared log that decides who asked first."""
 
     claim_id: str
     workspace: str
@@ -78,9 +78,10 @@ class Commitments:
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """Derive the id of the message stream (topic) in which the store logs a role's claims.
+        """Derive the id of the message stream (topic) that records who claims a role's tasks.
 
-        The id has the form `0.0.N`, where N is 48 bits of the keyed hash of `role_id`.
+        A role is a kind of agent, such as `reviewer`. The id has the form `0.0.N`, where N is 48 bits of the
+        keyed hash of `role_id`.
         """
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 
@@ -133,7 +134,8 @@ def encode(claim: LiteClaim) -> bytes:
     message = msgspec.json.encode(fields)
     if decode(message) is None:
         raise InvalidRequest(
-            "cannot encode the claim for the log: a field is not a valid keyed hash, number, time or claim id"
+            "cannot encode the task claim: its id, fencing token, lease duration, timestamp or one "
+            "of its hashes is malformed or out of range"
         )
     return message
 

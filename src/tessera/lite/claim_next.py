@@ -1,8 +1,8 @@
 """Claim tasks through a shared log: the first agent to log a claim gets the task.
 
-A claim has three steps: reserve a task, append a message to the log, and record whether that message was the
-first for the task. The first and last steps are separate transactions, so none stays open while waiting for
-the log. If the process dies midway, the claim stays reserved until `recover_claims` finishes it.
+A claim has three steps: choose a task, append a message to the log, and record whether that message was the
+first for the task. No database transaction stays open during the append, which can be slow. If the process
+dies midway, `recover_claims` finishes the claim later.
 
 See docs/decisions/lite-claims.md#a-claim-has-three-steps.
 """
@@ -26,10 +26,10 @@ _BUSY = Rejected("rate_limited", retryable=True, retry_after_seconds=MISSED_RETR
 
 
 def claim_next(request: ClaimNext, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Claim the next task in a queue. If another agent gets that task first, try a few more.
+    """Claim the next task in a queue, moving on to another task if a rival agent is faster.
 
-    The task's content is returned only after the claim is stored. A retry with the same idempotency key
-    returns the same lease, unless the lease has ended.
+    Only a few tasks are tried. A retry with the same idempotency key returns the same lease, unless the lease
+    has ended.
     """
     return (yield from _claim(request, log))
 
@@ -65,10 +65,10 @@ def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
 
 
 def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
-    """Compete for a task: append the reserved claim's message to `log`, and store the outcome.
+    """Compete for the task in `reserved`: append a claim to `log`, and store whether it won.
 
-    Other agents may claim the same task, and the earliest valid message in the log wins. Returns None if the
-    new message cannot be read back in time. `recover_claims` then finishes the claim later.
+    The earliest valid claim in the log wins. Return None if the new entry cannot be read back in time.
+    `recover_claims` then finishes the claim later.
     """
     claim = reserved.claim
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:

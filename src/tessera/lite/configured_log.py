@@ -1,6 +1,7 @@
 """Open the ordered log that records which agent claimed a task first.
 
-`TESSERA_LITE_LOG` selects either a log in the store's own tables or the public Hedera network.
+The log is kept in the store's own tables, or on Hedera, a public ledger that outsiders can audit.
+`TESSERA_LITE_LOG` selects which.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ def open_log(runtime: Runtime) -> OrderedLog:
 
 
 def open_local_log() -> OrderedLog:
-    """Return the local log, which is kept in the store's own tables."""
+    """Return the log of task claims that is kept in the store's own tables."""
     from tessera.lite.local_log import LOCAL  # imported lazily: ordinary claims do not need it
 
     return LOCAL

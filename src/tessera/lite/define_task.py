@@ -71,7 +71,10 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
 
 
 def _queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
-    """Return the task's queue, after checking that the queue and the role belong to the workspace."""
+    """Return the queue for a new task, after checking the ids in `request`.
+
+    Raises `NotFound` unless the request's workspace contains both the queue and the required role.
+    """
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     queue = tasks.get_queue(tx, caller, request.queue_id)
     grants.require_task_access(caller, queue.name, LITE)

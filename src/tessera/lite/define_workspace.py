@@ -1,4 +1,4 @@
-"""Admin operations that create or update workspaces, roles, queue assignments and agents."""
+"""Admin operations that set up a workspace: a tenant with its own queues, agents and roles."""
 
 from __future__ import annotations
 
@@ -75,17 +75,16 @@ class RoleDefinition(Struct, frozen=True):
 
 
 def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]:
-    """Create an agent role in a workspace, or update the given settings of an existing role.
+    """Create or update a role, such as `reviewer`, that agents can have and tasks can require.
 
-    Claims on tasks that require the role are logged in the role's own message stream (topic). The topic
-    cannot be changed later. A new role needs a `topic_id` only if claims are logged on the public Hedera
-    network. Otherwise, omit it.
+    Each role has its own log of task claims, called a topic, which cannot be changed later. Set `topic_id`
+    only to keep that log on the public Hedera ledger.
     """
     return (yield VerbStep(_DEFINE_ROLE, RoleDefinition(request, log.is_local)))
 
 
 def define_role_at(tx: Transaction, runtime: Runtime, caller: Caller, definition: RoleDefinition) -> Role:
-    """Create or update a role. This is the transactional step of `define_role`."""
+    """Validate and save an agent role, such as `reviewer`, within the transaction `tx`."""
     grants.require_admin(caller)
     role = _role(tx, caller, definition)
     runtime.reach("define_role.read")
@@ -127,15 +126,14 @@ def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRo
 def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AssignQueue) -> WorkspaceQueue:
     """Permanently assign a queue to a workspace (tenant), hiding the queue from other tenants.
 
-    Admin keys can still see the queue. The queue must exist and must never have had a task, because every
-    task in a workspace needs a required role.
+    Admin keys can still see the queue. The queue must exist and must never have had a task.
     """
     grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     queue = tasks.accessible_queue(tx, caller, request.queue_id)
     assignment = WorkspaceQueue(workspace_id=request.workspace_id, queue_id=queue.name)
     if queue.workspace_id not in (None, request.workspace_id):
-        raise InvalidState("the queue belongs to another workspace")
+        raise InvalidState("the queue belongs to another workspace and cannot be moved: define a new queue")
     if queue.workspace_id is None and tx.one("has_tasks", queue=queue.queue).value:
         raise InvalidState("only a queue that has never had a task can join a workspace: define a new queue")
     runtime.reach("assign_queue.read")
@@ -149,7 +147,10 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
 
 
 def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineAgent) -> Agent:
-    """Create an agent, or update its roles, capabilities or active flag. Current leases are kept."""
+    """Register an agent in a workspace, or update its roles, capabilities or active flag.
+
+    The agent keeps any leases that it already holds.
+    """
     grants.require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     known = {role.role_id for role in tx.all("roles_of", workspace_id=request.workspace_id)}

@@ -1,4 +1,4 @@
-"""Claim states, and the role and capability checks that decide which tasks an agent may claim."""
+"""The rules for which tasks an agent may claim, and the states that a claim can be in."""
 
 from __future__ import annotations
 

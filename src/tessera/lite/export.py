@@ -1,4 +1,7 @@
-"""Operations that export the claim log, and the secret needed to read it, for auditors."""
+"""Operations that let an auditor export the log of which agent claimed which task.
+
+Ids in the log are hashed with a secret, which can be exported too.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +21,13 @@ from tessera.storage.port import Transaction
 
 
 def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
-    """Return a page of a role's claim log, which records who tried to claim which task.
+    """Return a page of the log of attempts to claim tasks that require a given role.
 
-    The page starts after the sequence number `after`. Requires an admin key or a key of the role's workspace.
-    Fails with `unavailable` if the log is on the public Hedera network and the service is not configured for
-    Hedera.
+    The page starts after the sequence number `after`. Requires an admin key, or a key of the workspace
+    (tenant) that has the role.
 
-    Messages have the same format as in Hedera's REST API.
+    Messages have the same format as on the public Hedera ledger. If the log is kept there but the service is
+    not configured for Hedera, the request fails with `unavailable`.
     """
     topic, is_local = yield ReadStep(_TOPIC, request)
     rows = yield from require_log(log, is_local).read(topic.topic_id, request.after, request.limit)
@@ -36,7 +39,7 @@ def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[Top
 def topic_of_role(
     tx: Transaction, runtime: Runtime, caller: Caller, request: TopicRows
 ) -> tuple[RoleTopic, bool]:
-    """Look up the topic (message stream) that records the claims on an agent role's tasks.
+    """Look up the log of task claims (the topic) for the role `request.role_id`.
 
     Return the topic and a flag that is True if the topic is kept in the store, not on Hedera. Raises
     `NotFound` if the role does not exist or the caller may not see it.
@@ -58,10 +61,10 @@ def topic_of_role(
 def workspace_secret(
     tx: Transaction, runtime: Runtime, caller: Caller, request: WorkspaceRef
 ) -> WorkspaceSecret:
-    """Return the secret used to hash task, agent and other ids in a workspace's claim log.
+    """Return the secret that an auditor needs to read a workspace's log of task claims.
 
-    Anyone who has the secret can link the hashes to ids. Only the store's owner can read the secret, and only
-    on the store's machine.
+    The log contains only keyed hashes of task and agent ids, and this secret is the key. It can be read only
+    with direct access to the store, not with an API key.
     """
     grants.require_owner(caller)
     workspace = workspace_views.require_workspace(tx, caller, request.workspace_id)

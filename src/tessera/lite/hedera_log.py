@@ -1,9 +1,8 @@
 """An ordered log on the public Hedera ledger, read through a mirror node (Hedera's read API).
 
-Each message is signed once, so the network accepts it at most once however often it is sent. If it is unclear
-whether a message arrived, the message is looked up, and is never resent as a new transaction. The network's
-receipt provides the sequence number and running hash. The mirror node provides the consensus time a few
-seconds later.
+A signed message has a fixed transaction id, and Hedera accepts each id at most once. Retries therefore reuse
+the signed message, and cannot create duplicates. Hedera reports the message's position first. Its timestamp
+can be read from the mirror node a few seconds later.
 
 Retries happen here, not in Hedera's SDK.
 """
@@ -59,8 +58,8 @@ class HederaLog:
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
         """Append a claim message to a Hedera topic, and wait until the message can be read back.
 
-        Return `(proof, messages)`: the new message's position, and the topic's messages from number `after +
-        1` through the new one. On timeout, `messages` is None.
+        Return `(proof, messages)`. `proof` says where the new message is in the topic. `messages` starts
+        after the sequence number `after` and ends with the new message. It is None on timeout.
         """
         proof = yield from self.append(topic_id, message)
         return proof, (yield from wait_for_rows(self, topic_id, after, proof.sequence_number))
@@ -82,7 +81,7 @@ class HederaLog:
         return (yield Work(self._network.create_topic, outside=True))
 
     def close(self) -> None:
-        """Close the connections to the network and the mirror."""
+        """Close all connections to Hedera."""
         self._network.close()
         self._mirror.close()
 
@@ -125,6 +124,7 @@ class HederaLog:
     ) -> TopicMessage | None:
         """Poll Hedera's mirror node (read API) until a sent message appears, and return the message.
 
+        `signed` is the transaction that carried the message. `placed` is the message's position, if known.
         Return None on timeout.
         """
         for _ in self._attempts():
@@ -143,13 +143,14 @@ class HederaLog:
                     log.error("topic %s: node and mirror disagree on row %d", topic_id, row.sequence_number)
                 elif placed is not None and row.sequence_number == placed.sequence_number:
                     raise Unavailable(
-                        "Hedera's receipt and the mirror node disagree about which message is at this "
-                        "claim's position: check that TESSERA_LITE_MIRROR serves the same network"
+                        "Hedera accepted the claim, but its read API (mirror node) shows a different "
+                        "message in that position: check that TESSERA_LITE_MIRROR serves the same "
+                        "network"
                     )
         return None
 
     def _attempts(self) -> Iterator[None]:
-        """Yield immediately and then once per polling interval, until the append timeout has passed."""
+        """Pace a retry loop: yield immediately, then at intervals until `APPEND_SECONDS_MAX` is up."""
         until_us = self._runtime.elapsed_us() + APPEND_SECONDS_MAX * SECOND_US
         yield
         while self._runtime.elapsed_us() < until_us:

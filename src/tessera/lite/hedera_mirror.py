@@ -32,10 +32,10 @@ _DECODER = msgspec.json.Decoder(_Page)
 
 
 def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[TopicMessage]:
-    """Read up to `limit` consecutive messages after a sequence number, following pagination.
+    """Read up to `limit` messages of a Hedera topic, starting after the sequence number `after`.
 
-    Reading stops at the first gap in the sequence numbers. The earliest claim for a task wins, so skipping a
-    message that the mirror does not have yet could give the task to the wrong claim.
+    Reading stops at the first gap in the sequence numbers, because the missing message could be the one that
+    claimed a task first.
     """
     rows: list[TopicMessage] = []
     while len(rows) < limit:
@@ -57,7 +57,7 @@ def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[Topic
 
 
 class Mirror:
-    """A thread-safe client for a mirror node such as https://testnet.mirrornode.hedera.com."""
+    """A thread-safe client for a mirror node, the REST API for reading the Hedera ledger."""
 
     def __init__(self, url: str) -> None:
         if not url.startswith(("http://", "https://")):
@@ -73,10 +73,7 @@ class Mirror:
         return self._page(topic_id, limit, sequencenumber=f"gt:{after}")
 
     def since(self, topic_id: str, consensus_timestamp: str) -> list[TopicMessage]:
-        """Return a topic's messages from a consensus time onward.
-
-        The result is limited to `MIRROR_PAGE_MAX + PAGE_MAX` messages.
-        """
+        """Return the messages that Hedera added to a topic at or after `consensus_timestamp`."""
         first = self._page(topic_id, MIRROR_PAGE_MAX, timestamp=f"gte:{consensus_timestamp}")
         if not first:
             return first
@@ -108,7 +105,10 @@ class Mirror:
 
 
 class MirrorLog:
-    """A read-only `OrderedLog` for auditing claims on Hedera without an account or private key."""
+    """A read-only view of the task claims that were logged on the public Hedera ledger.
+
+    Auditors can use it without a Hedera account or private key.
+    """
 
     is_local = False
     contests = CONTESTS_PER_CLAIM
@@ -135,9 +135,9 @@ class MirrorLog:
         raise InvalidRequest("cannot create a topic: a mirror node is read-only")
 
     def payer(self) -> Operation[str]:
-        """Return the id of the account that is expected to have sent the logged claims.
+        """Return the id of the account whose claim messages an audit should trust.
 
-        This is `account` if one was configured, and otherwise the store's own account id.
+        This is the `account` passed to the constructor. The default is an id derived from the store's id.
         """
         if self._account is not None:
             return self._account

@@ -192,8 +192,8 @@ class Network:
             receipt = transaction.execute(self._client(), validate_status=True)
         except Exception as error:
             raise Unavailable(
-                f"the Hedera network did not confirm that the topic was created ({type(error).__name__}): "
-                "try again, which may create a second topic"
+                "the Hedera network did not confirm that the topic was created "
+                f"({type(error).__name__}): try again; at worst, this leaves an unused topic"
             ) from error
         return str(receipt.topic_id)
 

@@ -1,4 +1,4 @@
-"""Idempotency keys for the claim requests of a workspace's agents.
+"""Idempotency keys for agents' requests to claim a task.
 
 Each response is stored for a limited time. During that time, a request with the same key gets the stored
 response instead of claiming another task.
@@ -64,8 +64,8 @@ def previous_response(
 
     Return `Pending` if a claim with the same key is in progress, or None if the new claim should proceed.
 
-    A request that loses one task to another agent tries again with the same key. Pass the id of the lost
-    claim as `last`, so that the new try is not treated as a duplicate.
+    One request may try several tasks, all under the same key. `last` is the claim id of its previous try,
+    which is not treated as a duplicate.
     """
     row: RequestRow | None = tx.one(
         "request_keyed",
@@ -115,7 +115,8 @@ def save_response(
 ) -> None:
     """Store the response to a claim that got no lease, so that a repeated request gets the same response.
 
-    `Rejected` is kept for a day. `NoTasks` and `Missed` are kept for their `retry_after_seconds`.
+    A rejection is kept for a day. A response that no task was available is kept for its
+    `retry_after_seconds`.
     """
     seconds = CLAIM_REPLAY_SECONDS if isinstance(answer, Rejected) else answer.retry_after_seconds
     save_request(

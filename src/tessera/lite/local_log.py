@@ -32,7 +32,8 @@ MICROSECOND_NS: Final = 1_000
 class LocalLog:
     """An append-only log of task claims, kept in the store's own tables.
 
-    The class holds no connection. Its methods yield database steps for the caller to run.
+    The class holds no connection. Its methods are generators that yield database operations for the caller to
+    run.
     """
 
     is_local = True
@@ -45,13 +46,12 @@ class LocalLog:
         return result[0]
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message to a topic, and read back the messages that lead up to it.
+        """Append `message` to the log `topic_id`, and read back the messages that precede it.
 
-        Return `(proof, messages)`: the new message's position, and the topic's messages from number `after +
-        1` through the new one.
+        Return `(proof, messages)`. `proof` says where the new message is in the log. `messages` starts after
+        the sequence number `after` and ends with the new message.
 
-        If there are more than `ROWS_PER_APPEND_MAX` messages to read, they are read after the write
-        transaction, so that other writes are not delayed.
+        A long backlog is read after the write transaction, so that other writes are not delayed.
         """
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))
@@ -125,7 +125,8 @@ class _Placed(TopicMessageRow, frozen=True):
 class _TopicTail:
     """The in-memory state of one topic (message stream) during a batch of appends.
 
-    It holds the latest sequence number and running hash, and the recent messages to return to the callers.
+    It holds the topic's latest sequence number and hash. It also caches recent messages, because an append
+    can ask for the messages that precede it.
     """
 
     def __init__(self, tx: Transaction, topic_id: str, requests: Sequence[AppendMessage]) -> None:
@@ -156,7 +157,7 @@ class _TopicTail:
         return [row for row in self._rows if after < row.sequence_number <= through]
 
     def save(self, tx: Transaction) -> None:
-        """Write the topic's latest sequence number, consensus time and running hash to the database."""
+        """Save the sequence number, timestamp and hash of the newest message to the database."""
         last = dict(
             topic_id=self._topic_id,
             sequence_number=self._number,
@@ -187,7 +188,7 @@ def read_topic(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
 
 
 def own_account(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> str:
-    """Return this store's account id (`0.0.N`), which the log records as each claim's sender."""
+    """Return the id (`0.0.N`) that identifies this store as a sender in the log of task claims."""
     return account_of(tx.one("own_id").value)
 
 
@@ -198,7 +199,7 @@ def account_of(store_id: str) -> str:
 
 
 def to_model(row: TopicMessageRow, topic_id: str) -> TopicMessage:
-    """Convert a stored row to a `TopicMessage`, the format that Hedera's read API also uses."""
+    """Convert a stored log entry to its response model."""
     return TopicMessage(
         consensus_timestamp=timestamp(row.consensus_ns),
         message=row.message,

@@ -13,7 +13,7 @@ from tessera.lite.running_hash import GENESIS, VERSION, entity, nanoseconds, run
 class Break(Struct, frozen=True):
     """The first row at which a topic's hash chain is invalid.
 
-    `reason` describes the problem without a subject, for example "is out of order".
+    `reason` completes a sentence that starts with "row N", for example "is out of order".
     """
 
     sequence_number: int
@@ -38,7 +38,7 @@ class Chain:
         self._topic = entity(topic_id)
 
     def follow(self, rows: Sequence[TopicMessage]) -> Break | None:
-        """Verify rows and advance the chain. Return a `Break` at the first invalid row, otherwise None."""
+        """Verify the next log entries, `rows`. Return a `Break` for the first invalid one, or None."""
         for index, row in enumerate(rows):
             reason = self._step(row)
             if reason is not None:

@@ -78,13 +78,13 @@ class WorkspaceRef(Model, frozen=True):
 
 
 class DefineRole(Model, frozen=True):
-    """A request to create or update a role. Omitted fields stay unchanged.
+    """A request to create or update an agent role, such as `reviewer`. Omitted fields stay unchanged.
 
-    Task claims can be logged on the public Hedera network for auditing. In that case, `topic_id` names the
-    role's message stream there. Otherwise, omit it. `accounts` lists the senders whose claims count. By
-    default, only the store's own account is trusted.
+    Task claims can be logged on the public Hedera ledger for auditing. In that case, `topic_id` names the
+    role's message stream there. Otherwise, omit it. `accounts` lists the accounts that are trusted to write
+    claims to the log. By default, only the account that this store writes from is trusted.
 
-    `lease_seconds` is the default lease duration for the role's claims. If it is null, the queue's setting
+    `lease_seconds` is the default lease duration for the role's tasks. If it is null, the queue's setting
     applies.
     """
 
@@ -97,7 +97,7 @@ class DefineRole(Model, frozen=True):
 
 
 class Role(Answer, frozen=True):
-    """A role that a workspace's agents can have and that its tasks can require.
+    """A role, such as `reviewer`, that agents can have and tasks can require.
 
     Each role has its own audit log of task claims, identified by `topic_id`.
     """
@@ -121,14 +121,17 @@ class AssignQueue(Model, frozen=True):
 
 
 class WorkspaceQueue(Answer, frozen=True):
-    """A queue's assignment to a workspace."""
+    """A queue and the workspace (tenant) that it belongs to."""
 
     workspace_id: str
     queue_id: str
 
 
 class DefineAgent(Model, frozen=True):
-    """A request to create or update an agent. Omitted fields stay unchanged. Only active agents can claim."""
+    """A request to create or update an agent. Omitted fields stay unchanged.
+
+    Set `active` to false to stop the agent from claiming tasks.
+    """
 
     workspace_id: WorkspaceId
     agent_id: AgentId
@@ -148,7 +151,7 @@ class Agent(Answer, frozen=True):
 
 
 class WorkspaceView(Answer, frozen=True):
-    """A workspace with its roles, queues and agents."""
+    """A workspace (tenant) with its queues, its agents and the roles that agents can have."""
 
     workspace_id: str
     name: str
@@ -174,7 +177,7 @@ class LiteTaskSpec(Model, frozen=True):
 
 
 class _Attempt(Model, frozen=True):
-    """The fields that `ClaimNext` and `ClaimTask` requests share."""
+    """The common fields of requests to claim a task."""
 
     agent_id: KnownId
     idempotency_key: IdempotencyKey
@@ -201,7 +204,8 @@ class ClaimTask(_Attempt, frozen=True, kw_only=True):
 class Claimed(Answer, frozen=True, tag_field="status", tag="claimed"):
     """A successful claim, with the lease and the task's content.
 
-    `proof` lets a third party look up the claim in the audit log and verify that it came first.
+    `proof` locates the claim in the audit log, so that a third party can verify that no other agent claimed
+    the task earlier.
     """
 
     status: ClassVar[str] = "claimed"
@@ -272,7 +276,10 @@ class ListClaims(Model, frozen=True):
 
 
 class ClaimView(Answer, frozen=True):
-    """One attempt by an agent to claim a task. `fencing_token` is valid only if it succeeded."""
+    """One attempt by an agent to claim a task.
+
+    `fencing_token` is valid only if `state` is `claimed`.
+    """
 
     claim_id: str
     workspace_id: str
@@ -298,7 +305,11 @@ class Claims(Answer, frozen=True):
 
 
 class Recovered(Answer, frozen=True):
-    """Counts of the claims that were interrupted, as by a crash, and are now resolved, by outcome."""
+    """The result of finishing task claims that were interrupted, for example by a crash.
+
+    `claimed` counts the claims that got their task, `missed` those that lost to another agent, and `void`
+    those that were cancelled.
+    """
 
     claimed: int
     missed: int
@@ -328,7 +339,7 @@ class Proof(Answer, frozen=True):
 class InitialTransaction(Answer, frozen=True):
     """The id of the Hedera transaction that carried the first chunk of a message.
 
-    Hedera splits a long message into chunks and sends each chunk in its own transaction.
+    Hedera, a public ledger, splits a long message into chunks and sends each chunk in its own transaction.
     """
 
     account_id: str
@@ -362,7 +373,7 @@ class TopicMessage(Answer, frozen=True):
 
 
 class AppendMessage(Model, frozen=True):
-    """A request to append a message to a topic, creating the topic if needed.
+    """A request to append a message to a topic (message stream), which is created if needed.
 
     If `after` is set, the response includes the topic's messages after that sequence number.
     """
@@ -373,7 +384,7 @@ class AppendMessage(Model, frozen=True):
 
 
 class ReadTopic(Model, frozen=True):
-    """A request to read one stream (topic) of the claim log, after a sequence number."""
+    """A request for the messages in a topic (message stream) after the sequence number `after`."""
 
     topic_id: TopicId
     after: After = 0
@@ -395,10 +406,10 @@ class TopicMessages(Answer, frozen=True):
 
 
 class TopicRows(Model, frozen=True):
-    """A request for a page of a role's claim log, which records who tried to claim which task.
+    """A request for a page of the log of attempts to claim tasks that require a given role.
 
-    `after` is the sequence number to start after. `workspace_id` is required if several workspaces have a
-    role with this id.
+    `after` is the sequence number to start after. `workspace_id` is required if `role_id` exists in several
+    workspaces.
     """
 
     role_id: KnownId
@@ -408,15 +419,15 @@ class TopicRows(Model, frozen=True):
 
 
 class TopicVerified(Answer, frozen=True):
-    """The result of auditing one role's log of task claims (its topic).
+    """The result of auditing one log of task claims (a topic).
 
     Attributes:
         rows: The number of log entries checked.
-        contests: The number of distinct leases that those entries asked for.
+        contests: How many times agents competed for a task, even if only one agent took part.
         claims: The number of stored claims that were compared with the log.
-        unseen: The number of stored claims that are not visible on the Hedera network yet.
+        unseen: The number of stored claims that have not appeared in the log yet.
         finding: The first problem found, if any.
-        unread: Why the log could not be read, if so. An unread log may still be valid.
+        unread: The reason if the log could not be read. Such a log may still be valid.
     """
 
     topic_id: str
@@ -438,7 +449,7 @@ class TopicsVerified(Answer, frozen=True):
 
 
 class WorkspaceSecret(Answer, frozen=True):
-    """The hex secret used to hash task, agent and other ids in a workspace's claim log."""
+    """The secret key, in hex, for the hashes that replace ids in a workspace's audit log."""
 
     workspace_id: str
     secret: str

@@ -1,4 +1,4 @@
-"""Build the client that logs task claims on the public Hedera network.
+"""Build the client that logs task claims on Hedera, a public ledger that anyone can audit.
 
 Network connections are opened on first use.
 """
@@ -36,7 +36,9 @@ def log_of(settings: LogSettings, runtime: Runtime) -> OrderedLog:
     nodes = parse_network(settings.hedera_network)
     mirror = settings.lite_mirror or PUBLIC_MIRRORS.get(settings.hedera_network)
     if mirror is None:
-        raise InvalidRequest("TESSERA_LITE_MIRROR: a mirror node's URL is required for a private network")
+        raise InvalidRequest(
+            "TESSERA_LITE_MIRROR: a mirror node's URL is required for a private Hedera network"
+        )
     submit = settings.hedera_submit_key_file
     network = Network(
         nodes,

@@ -1,6 +1,6 @@
 """The interface of the ordered log, which picks the winner when agents claim the same task.
 
-The log is kept either in the store's own tables or on the public Hedera network.
+The log is kept either in the store's own tables or on Hedera, a public ledger.
 """
 
 from __future__ import annotations
@@ -30,22 +30,21 @@ class OrderedLog(Protocol):
 
     @property
     def is_local(self) -> bool:
-        """True if claims are logged in the store's own tables, not on the Hedera network."""
+        """True if this log is kept in the store's own tables, False if on the public Hedera ledger."""
 
     @property
     def contests(self) -> int:
-        """How many tasks one `claim_next` call tries if other agents keep claiming them first."""
+        """The maximum number of tasks that an agent may compete for in one `claim_next` call."""
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Durably append a claim message, and return `(proof, messages)`.
+        """Durably append `message` to the stream `topic_id`, and read back what precedes it.
 
-        `proof` gives the new message's position in the topic. `messages` holds the topic's messages from
-        `after + 1` through the new message. The caller uses them to determine which claim won the task.
-        `messages` is None if the append succeeded but the log does not show all of them yet.
+        Return `(proof, messages)`. `proof` says where the new message is in the stream. `messages` starts
+        after the sequence number `after` and ends with the new message, so it shows who claimed a task first.
+        It is None if the append succeeded but cannot be read back yet.
 
         Raises `InvalidRequest` unless the message has 1 to 1,024 bytes. Raises `Unavailable` with
-        `definite=False` if the outcome is unknown, in which case the message may be in the topic or arrive
-        later.
+        `definite=False` if it is unknown whether the message was appended.
         """
 
     def read(self, topic_id: str, after: int = 0, limit: int = PAGE_MAX) -> Operation[list[TopicMessage]]:
@@ -60,14 +59,13 @@ class OrderedLog(Protocol):
     def make_topic(self) -> Operation[str]:
         """Create a topic (an append-only message stream) and return its id.
 
-        Raises `InvalidRequest` if the log is read-only or creates topics automatically.
+        Only a writable Hedera log supports this. Other implementations raise `InvalidRequest`.
         """
 
     def payer(self) -> Operation[str]:
-        """Return the account id that the log records as the sender of this store's claims.
+        """Return the account id under which this store writes to the log.
 
-        The Hedera network calls the sender the payer. Claims from other senders do not count unless the role
-        lists them.
+        The Hedera ledger calls a message's sender the payer.
         """
 
 
@@ -82,20 +80,20 @@ class LazyLog:
 
     @property
     def is_local(self) -> bool:
-        """True if claims are logged in the store's own tables. This reads only the settings."""
+        """True if the log is kept in the store, not on the Hedera ledger. Does not open the log."""
         return self._settings().lite_log == "local"
 
     @property
     def contests(self) -> int:
-        """How many tasks one `claim_next` call tries if other agents keep claiming them first."""
+        """The maximum number of tasks that an agent may compete for in one `claim_next` call."""
         return self._settings().lite_contests
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append a claim message to a topic, and read back the messages that lead up to it.
+        """Append `message` to the stream `topic_id`, and read back what precedes it.
 
-        Return `(proof, messages)`. `proof` gives the new message's position in the topic. `messages` runs
-        from sequence number `after + 1` through the new message, and is None if the log does not show them
-        all yet.
+        Return `(proof, messages)`. `proof` says where the new message is in the stream. `messages` starts
+        after the sequence number `after` and ends with the new message. It is None if the messages cannot all
+        be read yet.
         """
         return self._log().enter(topic_id, message, after)
 
@@ -108,7 +106,7 @@ class LazyLog:
         return self._log().make_topic()
 
     def payer(self) -> Operation[str]:
-        """Return the account id that the log records as the sender of this store's claims."""
+        """Return the account id under which this store writes to the log."""
         return self._log().payer()
 
     def close(self) -> None:
@@ -155,7 +153,10 @@ def rows_through(
 def wait_for_rows(
     log: OrderedLog, topic_id: str, after: int, sequence_number: int
 ) -> Operation[list[TopicMessage] | None]:
-    """Wait for messages `after + 1` through `sequence_number` and return them. None on timeout."""
+    """Wait until the messages numbered `after + 1` to `sequence_number` can be read.
+
+    Return the messages, or None on timeout.
+    """
     for _ in range(CLAIM_POLLS_MAX):
         try:
             return (yield from rows_through(log, topic_id, after, sequence_number))

@@ -1,4 +1,7 @@
-"""Read-only operations on workspaces and their claims, for admin keys and the workspace's own keys."""
+"""Read-only operations on workspaces (tenants) and their task claims.
+
+An admin key sees all workspaces. Any other key sees only its own.
+"""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ class InterruptedClaim(Struct, frozen=True):
 
     Attributes:
         claim: The stored claim, whose outcome has not been recorded.
-        accounts: The senders whose entries in the claim log count. If empty, only this store's do.
+        accounts: The accounts trusted to write claims. Empty means only this store's account.
         is_local: True if the claim log is in the store, and False if it is on the Hedera network.
     """
 
@@ -54,7 +54,7 @@ class InterruptedClaim(Struct, frozen=True):
 
 
 class RecoveryWork(Struct, frozen=True):
-    """What `recover_claims` has to clean up: unfinished claims and expired idempotency records."""
+    """What needs cleaning up: task claims cut off by a crash, and expired idempotency records."""
 
     claims: list[InterruptedClaim]
     has_expired_requests: bool
@@ -63,12 +63,13 @@ class RecoveryWork(Struct, frozen=True):
 def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
     """Resolve task claims that are still unfinished after a minute, for example after a crash.
 
-    Agents claim a task by writing to a shared log, so the log shows each claim's outcome. A claim that came
-    first gets the lease, which the agent can fetch by retrying with the same idempotency key. A claim that
-    never arrived is voided, along with competing claims. Claims on the Hedera network are skipped unless
-    Hedera is configured.
+    Agents claim a task by writing to a shared log, so the log shows each claim's outcome. The earliest claim
+    gets the lease, which the agent can fetch by retrying with the same idempotency key.
 
-    This also deletes expired idempotency records and verifies proofs that are still `pending`.
+    A claim that is missing from the log could still arrive. All open claims on that task are therefore
+    cancelled, and agents compete for it again. Claims whose log cannot be read are left for the next run.
+
+    This also deletes expired idempotency records, and checks unverified claims against the log.
     """
     work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
     outcomes: Counter[int] = Counter()
@@ -119,7 +120,8 @@ def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
 def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:
     """Read `log` up to the entry for `claim`, to see whether another agent claimed the task first.
 
-    Reading starts after `claim.after_sequence`. If `claim` has no entry, read to the end.
+    Earlier entries that cannot concern this attempt (up to `claim.after_sequence`) are skipped. If `claim`
+    never reached the log, reading continues to the end.
     """
     rows: list[TopicMessage] = []
     after = claim.after_sequence
@@ -138,10 +140,10 @@ def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) ->
 
 
 def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
-    """Work out from the log entries `rows` whether `claim` was the first claim on its task.
+    """Work out whether `claim` won its task, and return the outcome to store.
 
-    Pass the entries up to and including the one for `claim`. If the last entry is any other, `claim` is
-    treated as never logged.
+    `rows` are log entries, and should end with the entry for `claim`. If they do not, the outcome is that
+    `claim` never reached the log.
     """
     message = decode(claim.message.encode())
     if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):

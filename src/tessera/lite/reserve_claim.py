@@ -1,7 +1,7 @@
 """The first step of a claim: check permissions and choose a task.
 
 The claim is stored as `reserved`. The next step writes it to a shared log, where the earliest claim gets the
-task. The caller learns nothing about the task before that.
+task.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Reserve(Struct, frozen=True):
     Attributes:
         request: The caller's request.
         tried: The internal numbers (`serial`) of the tasks that this request has already tried.
-        last: The id of the previous claim made for this request, if any.
+        last: The claim id of the most recent try, if any.
         is_local: True if claims are logged in the store's own tables, and False if on Hedera.
         contests: The maximum number of tasks that one request may try.
     """
@@ -67,8 +67,8 @@ class Reserve(Struct, frozen=True):
 class Reserved(Struct, frozen=True):
     """A claim that has chosen its task but has not been written to the claim log yet.
 
-    `task` is the hashed task id, as it appears in the log. `accounts` lists the senders whose claims count.
-    If it is empty, only this store's claims do.
+    `task` is the hashed task id, as it appears in the log. `accounts` lists the accounts that are trusted to
+    write claims to the log. If it is empty, only this store's account is trusted.
     """
 
     claim: ClaimRow
@@ -81,8 +81,8 @@ def reserve_claim(
 ) -> Reserved | Pending | ClaimAnswer:
     """Choose a task for the agent, and store the agent's intent to claim it.
 
-    The task is not locked: whichever agent writes to the claim log first gets it. If there is nothing to
-    claim, return the response for the agent.
+    The task is not locked yet, so other agents can still compete for it. If no task is chosen, return a
+    response that says why, such as `NoTasks`. A repeated request gets its earlier response, or `Pending`.
     """
     target = _resolve_target(tx, caller, reserve.request)
     if isinstance(target, Rejected):
@@ -130,9 +130,10 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
 def _decide(
     tx: Transaction, runtime: Runtime, caller: Caller, target: ClaimTarget, reserve: Reserve
 ) -> Reserved | NoTasks | Missed | Rejected:
-    """Check that the agent is active and eligible, choose a task, and return a reservation.
+    """Check that the agent is active and eligible, and choose a task for it to claim.
 
-    Return `Rejected` if the request is not allowed, and `NoTasks` or `Missed` if no task is available.
+    Return `Rejected` if the request is not allowed, `NoTasks` if the queue has nothing to offer, and `Missed`
+    if the one requested task is not available.
     """
     agent: AgentRow | None = tx.one(
         "agent_named", workspace_id=target.workspace_id, agent_id=reserve.request.agent_id
@@ -193,7 +194,7 @@ def _candidate(
 
 
 def _first_task(tx: Transaction, requirements: list[int], tried: tuple[int, ...]) -> TaskRow | None:
-    """Return the next ready task. Tasks that another agent is already trying to claim come last."""
+    """Return the next ready task, preferring one that no other agent is trying to claim."""
     if not requirements:
         return None
     statement, params = "heads_to_win", dict[str, object](requirements=json_text(requirements))

@@ -6,7 +6,10 @@ from tessera.core.rows import Row
 
 
 class WorkspaceRow(Row, frozen=True):
-    """A workspace (tenant). `secret` is the hex key that hashes ids before claims are logged."""
+    """A workspace: a tenant with its own agents and queues.
+
+    `secret` is an HMAC key in hex. It is used to hide task and agent ids in the audit log.
+    """
 
     workspace_id: str
     name: str
@@ -15,7 +18,7 @@ class WorkspaceRow(Row, frozen=True):
 
 
 class RoleRow(Row, frozen=True):
-    """A role in a workspace."""
+    """A role, such as `reviewer`, that agents can have and tasks can require."""
 
     workspace_id: str
     role_id: str
@@ -87,7 +90,7 @@ class RequestRow(Row, frozen=True):
 
 
 class TopicRow(Row, frozen=True):
-    """The end of one stream (topic) in the store's claim log, as needed to append to it.
+    """The values needed to append the next message to a topic (message stream).
 
     `sequence_number` and `running_hash` describe the last message, and are None for a new topic.
     """
@@ -109,9 +112,9 @@ class TopicMessageRow(Row, frozen=True):
 
 
 class RoleTopic(Row, frozen=True):
-    """A role and the id of its claim log (topic).
+    """An agent role, with the id of the topic (message stream) that logs claims on its tasks.
 
-    `accounts` is a JSON array of the senders whose claims count.
+    `accounts` is a JSON array of the accounts that are trusted to write to the topic.
     """
 
     topic_id: str
@@ -123,7 +126,7 @@ class RoleTopic(Row, frozen=True):
 class PlacedClaim(Row, frozen=True):
     """A stored task claim, with its position in the audit log of claims.
 
-    The row has all the values needed to rebuild the log entry and compare the two.
+    An audit rebuilds the expected log entry from this row, and compares it with the real entry.
     """
 
     claim_id: str
@@ -145,7 +148,7 @@ class PlacedClaim(Row, frozen=True):
 
 
 class PendingProof(Row, frozen=True):
-    """A task claim whose stored position and hash have not been checked against the claim log yet."""
+    """A stored task claim that has not been compared with its entry in the audit log yet."""
 
     claim_id: str
     message: str
@@ -155,7 +158,7 @@ class PendingProof(Row, frozen=True):
 
 
 class VerifiedPlace(Row, frozen=True):
-    """The last entry of a claim log whose hash was verified. Verification resumes after it."""
+    """The point up to which the audit log of task claims has been verified."""
 
     sequence_number: int
     consensus_timestamp: str

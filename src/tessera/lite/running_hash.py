@@ -1,8 +1,8 @@
 """The hash chain of the claim log, identical to the Hedera ledger's running hash (version 3).
 
 Each message's hash covers the previous hash, so the latest hash reveals whether any earlier message was
-changed, removed or reordered. Nodes hash two byte arrays and ten numbers as serialized by Java's
-ObjectOutputStream, and the constants below reproduce that framing.
+changed, removed or reordered. Hedera serializes the hash's input with Java's ObjectOutputStream, and the
+constants below reproduce that format.
 
 References: `ConsensusSubmitMessageHandler.updateRunningHashAndSequenceNumber` in hiero-consensus-node, and
 chapter 6 of the Java Object Serialization Specification.
@@ -68,7 +68,7 @@ def nanoseconds(stamp: str) -> int:
 def running_hash(
     previous: bytes, payer: Entity, topic: Entity, consensus_ns: int, sequence_number: int, message: bytes
 ) -> bytes:
-    """Compute a topic's running hash after a message, given the previous hash."""
+    """Compute the hash that chains `message` to the `previous` hash in its log."""
     seconds, nanos = divmod(consensus_ns, SECOND_NS)
     numbers = _NUMBERS.pack(VERSION, *payer, *topic, seconds, nanos, sequence_number)
     content = hashlib.sha384(message).digest()

@@ -1,6 +1,6 @@
 """The last step of a claim: grant the lease, or record that the agent did not get the task.
 
-The agent whose claim was logged first gets the task. No agent sees the task's content before this step.
+Competing agents have each written a claim to a shared log. The agent with the earliest entry gets the task.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ LossReason = Literal["lost", "gone", "unauthorized", "inactive_agent"]
 
 
 class Settle(Struct, frozen=True):
-    """What the claim log showed about one agent's attempt to claim a task.
+    """A request to record whether an agent was the first to claim a task.
 
     Attributes:
-        claim_id: The claim to finalize.
-        proof: The claim's position in the log, or None if the claim never reached the log.
+        claim_id: The agent's claim.
+        proof: The claim's position in the shared log of claims, or None if it never arrived there.
         winner: The id of the earliest valid claim on the task, if any.
     """
 
@@ -44,7 +44,7 @@ class Settle(Struct, frozen=True):
 
 
 class Settled(Struct, frozen=True):
-    """The outcome of an agent's attempt to claim a task that other agents may also have claimed.
+    """The final outcome of an agent's attempt to claim a task.
 
     If the agent got the lease, `answer` is the response to send. Otherwise `why` gives the reason.
     """
@@ -55,11 +55,11 @@ class Settled(Struct, frozen=True):
 
 
 def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
-    """Record a claim's outcome, and lease the task to the agent if the claim was logged first.
+    """Record a claim's outcome, and lease the task to the agent if its claim came first.
 
-    Even the first claim gets no lease if, for example, the queue was paused meanwhile. In that case, or if
-    the claim never reached the log, the task's fencing token is incremented. Each claim names the token that
-    it expects, so all earlier claims become void and agents can compete again.
+    The first claim can still fail, for example if the queue was paused meanwhile. A claim can also get lost
+    on its way to the shared log. In both cases, the task's fencing token is incremented. That cancels all
+    open claims on the task, so agents can compete again.
 
     A claim whose outcome is already recorded is left unchanged.
     """
@@ -106,7 +106,7 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
 def _loss_reason(
     tx: Transaction, claim: ClaimRow, task: TaskRow, queue: QueueRow, settle: Settle, is_wanted: bool
 ) -> LossReason | None:
-    """Return why the agent must not get the task it claimed, or None if it may have the lease."""
+    """Return the reason to deny the agent a lease on `task`, or None if there is none."""
     if settle.proof is None or settle.winner != claim.claim_id:
         return "lost"
     if not is_wanted or task.due is not None or queue.paused:
@@ -132,7 +132,7 @@ def _request(tx: Transaction, claim: ClaimRow) -> RequestRow | None:
 
 
 def _settled(claim: ClaimRow, state: int, now: int, proof: Proof | None, runtime: Runtime) -> ClaimRow:
-    """Return a copy of `claim` with its final `state` and, from `proof`, its position in the log."""
+    """Return a copy of `claim` with its final `state`, and with the fields of `proof` if given."""
     after = replace(claim, state=state, settled_at=now)
     if proof is None:
         return after

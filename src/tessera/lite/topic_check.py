@@ -19,9 +19,9 @@ from tessera.lite.winner import Winners, claim_of
 
 
 class TopicCheck:
-    """An audit of one claim log (topic), which is read in pages.
+    """An audit that compares a log of task claims with the claims in the store.
 
-    For each page of log entries, call `rows` and then `claims`.
+    Feed it one page at a time: pass the log entries to `rows`, then the stored claims to `claims`.
     """
 
     def __init__(self, topic_id: str, trusted: Collection[str]) -> None:
@@ -50,7 +50,7 @@ class TopicCheck:
         return None
 
     def claims(self, claims: Sequence[PlacedClaim]) -> str | None:
-        """Compare stored claims with the log entries last passed to `rows`.
+        """Compare stored claims with the current page of log entries.
 
         Return a description of the first problem, or None.
         """
@@ -66,10 +66,10 @@ class TopicCheck:
         return None
 
     def end(self, sequence_number: int, running_hash: bytes | None) -> str | None:
-        """Check that the last row read is the topic's last row.
+        """Check that the audit reached the end of the log, so that no entries were cut off.
 
-        The arguments are the values that the store recorded for the end of the topic. Return a description of
-        the mismatch, or None.
+        The arguments describe the last entry, as the store recorded it. Return a description of the mismatch,
+        or None.
         """
         last = self.chain.sequence_number
         if last < sequence_number:
@@ -81,10 +81,9 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that the store has a record of each claim that the log shows as first for its task.
+        """Check that every winning claim in the current page of the log also exists in the store.
 
-        Only the entries last passed to `rows` are checked. `known` holds the ids of the stored claims. Return
-        a description of the first problem, or None.
+        `known` holds the ids of the stored claims. Return a description of the first problem, or None.
         """
         for claim_id in self.contested:
             if claim_id not in known:

@@ -1,7 +1,7 @@
-"""Determine whether a claim log (topic) is in the store or on the public Hedera network.
+"""Determine whether a log of task claims is kept in the store or on the public Hedera ledger.
 
-The answer comes from the topic's id, not from `TESSERA_LITE_LOG`. A process started without that setting
-therefore cannot write a role's claims to the wrong log.
+The location is derived from the log's id (`topic_id`), not from the process's settings. A misconfigured
+process therefore cannot write to the wrong place.
 """
 
 from __future__ import annotations
@@ -34,9 +34,10 @@ def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: s
 
 
 def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
-    """Return `LOCAL`, the store's own claim log, if `topic_is_local`. Otherwise return `log`.
+    """Return the log that holds a topic (message stream), or None if it cannot be reached.
 
-    Return None if a log on the Hedera network is needed but `log` is local.
+    A local topic is always reachable. A topic on the Hedera ledger is reachable only if `log`, the configured
+    log, is a Hedera log.
     """
     if topic_is_local:
         return LOCAL
@@ -44,9 +45,10 @@ def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
 
 
 def require_log(log: OrderedLog, topic_is_local: bool) -> OrderedLog:
-    """Return the log that holds a topic: the store's own log if `topic_is_local`, otherwise `log`.
+    """Return the log that holds a topic (message stream), or raise `Unavailable`.
 
-    Raises `Unavailable` if the topic is on Hedera but `log` is not a Hedera log.
+    A local topic is always reachable. A topic on the Hedera ledger is reachable only if `log`, the configured
+    log, is a Hedera log.
     """
     found = log_for(log, topic_is_local)
     if found is None:

@@ -1,7 +1,7 @@
-"""Confirm that stored task claims really appear in the claim log.
+"""Confirm that the task claims in the store also appear in the audit log.
 
-Each claim is stored with a proof: the position and hash of its log entry. The proof is `pending` until that
-entry has been read back and checked.
+Each claim is stored with the position and hash of its log entry, called its proof. A proof's status is
+`pending` until the entry has been read back and checked.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ log = logging.getLogger("tessera.lite")
 
 
 class PendingProofs(Struct, frozen=True):
-    """A page of stored claims that have not been checked against the claim log yet.
+    """A page of task claims that have not been compared with the audit log yet.
 
-    `start` is the last verified log entry before them, from which hashes are recomputed.
+    `start` is the log entry after which checking resumes, or None to start at the beginning.
     """
 
     proofs: list[PendingProof]
@@ -41,7 +41,7 @@ class PendingProofs(Struct, frozen=True):
 
 
 class ProofsAfter(Struct, frozen=True):
-    """A request for the stored claims that have not been checked against a claim log yet.
+    """A request for the task claims that have not been compared with the audit log yet.
 
     `after` is the position in the log to start after.
     """
@@ -58,11 +58,10 @@ class VerifiedProof(Struct, frozen=True):
 
 
 def verify_proofs(ordered_log: OrderedLog) -> Operation[int]:
-    """Check that each unverified task claim appears in `ordered_log` where its proof says.
+    """Check that each unverified task claim appears in `ordered_log` at its recorded position.
 
-    Return how many proofs were confirmed. The log's hash chain is checked from the last verified position.
-    Messages that cannot be read yet are left for the next run. A proof that does not match is reported as an
-    error and stays `pending`.
+    Return how many claims were confirmed. Entries that cannot be read yet are left for the next run. If a
+    claim does not match its entry, an error is logged and the claim stays unverified.
     """
     topics: list[str] = yield ReadStep(_TOPICS, Nothing())
     verified = 0
@@ -93,10 +92,10 @@ def _verify_topic(topic_id: str, ordered_log: OrderedLog) -> Operation[int]:
 def _check_proofs(
     chain: Chain, proofs: list[PendingProof], ordered_log: OrderedLog
 ) -> Operation[tuple[list[VerifiedProof], bool]]:
-    """Compare `proofs` with the claim log's entries and hashes. Return `(matching, is_complete)`.
+    """Check stored task claims (`proofs`) against their entries in `ordered_log`.
 
-    `matching` lists the proofs that agree with the log. `is_complete` is False if verification stopped early,
-    because messages are not available yet or the chain is broken.
+    Return the matching claims, and a flag that is False if checking stopped early. It stops at an entry that
+    is not available yet or has a wrong hash.
     """
     wanted = {proof.sequence_number: proof for proof in proofs}
     last = proofs[-1].sequence_number
@@ -119,7 +118,7 @@ def _check_proofs(
 def _matches(proof: PendingProof, row: TopicMessage) -> bool:
     """Return True if the log entry `row` has the content, hash and time stored in `proof`.
 
-    A mismatch is reported as an error.
+    Otherwise, log an error and return False.
     """
     matches = (
         row.message == proof.message.encode()
@@ -146,10 +145,9 @@ def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 
 
 def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
-    """Return the next page of stored claims that have not been checked against a claim log yet.
+    """Return the next page of task claims that have not been compared with the audit log yet.
 
-    The result includes the last verified log entry before them, because each hash depends on the previous
-    one.
+    The result also gives the log entry after which checking should resume.
     """
     grants.require_admin(caller)
     proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)
@@ -161,7 +159,7 @@ def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: P
 
 
 def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: list[VerifiedProof]) -> None:
-    """Record that stored claims match the claim log, skipping any that are already marked."""
+    """Mark task claims as verified, unless they already are."""
     grants.require_admin(caller)
     new = [
         proof for proof in request if tx.one("claim_named", claim_id=proof.claim_id).proof_status == "pending"

@@ -44,7 +44,7 @@ class SequenceRange(Struct, frozen=True):
 
 
 class LocatedTopic(Struct, frozen=True):
-    """A topic (a stream of claim messages) and its location: in the store, or on Hedera."""
+    """A log of task claims (a topic), and whether it is kept in the store's own tables."""
 
     topic: RoleTopic
     is_local: bool
@@ -130,10 +130,10 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
 
 
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
-    """Check stored claims whose entries were not found in the log. Return `(not_yet_visible, problem)`.
+    """Check stored claims that lie beyond the end of the audit log. Return `(count, problem)`.
 
-    An unverified claim's entry may still appear, so such claims are only counted. If a verified claim's entry
-    is missing, the log has lost data, and `problem` says so.
+    New claims can take a while to appear in the log, so they are only counted. If a claim was seen in the log
+    before, the log has lost data, and `problem` says so.
     """
     for claim in claims:
         if claim.proof_status != PENDING:
@@ -174,7 +174,7 @@ def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 def claims_placed(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SequenceRange
 ) -> list[PlacedClaim]:
-    """List the stored claims within a range of positions in the claim log.
+    """List the stored task claims whose sequence numbers in the audit log are in a range.
 
     Each row includes the values needed to rebuild the claim's log entry.
     """

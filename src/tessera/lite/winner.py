@@ -1,8 +1,8 @@
 """Determine which agent gets a task, using only the claim messages in the ordered log.
 
 Every reader of the log therefore reaches the same result. Each claim names a task and the fencing token of
-the lease that it wants. Claims compete if both are the same. A set of competing claims is called a contest.
-In each contest, the valid message with the lowest sequence number wins.
+the lease that it wants. Claims with the same task and token compete. A set of competing claims is called a
+contest. In each contest, the valid message with the lowest sequence number wins.
 
 A message is valid only if it comes from a trusted account, holds a well-formed claim and was not split into
 chunks by the Hedera network. It must also reach the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A
@@ -29,7 +29,7 @@ _LATE_NS = CLAIM_MESSAGE_SECONDS_MAX * SECOND_NS
 
 
 class Won(Struct, frozen=True, gc=False):
-    """The earliest claim on a task, which gets the lease, and its position in the claim log."""
+    """The claim that won a task, with the sequence number of its log entry."""
 
     claim: LiteClaim
     sequence_number: int
@@ -50,16 +50,20 @@ def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
 
 
 class Winners:
-    """Tracks which claim was logged first for each lease, identified by `(task, fencing_token)`.
+    """Tracks the winner of each race to claim a task. The lowest sequence number wins.
 
-    Claims can be added in any order and more than once.
+    A task can be leased several times, so a race is identified by `(task, fencing_token)`. Claims can be
+    added in any order and more than once.
     """
 
     def __init__(self) -> None:
         self.found: dict[Contest, Won] = {}
 
     def see(self, sequence_number: int, claim: LiteClaim) -> bool:
-        """Record a valid claim. Return True unless an earlier claim asked for the same lease."""
+        """Record a valid claim, and return True if it is the earliest seen so far for its task.
+
+        Only claims with the same fencing token are compared.
+        """
         contest = (claim.task, claim.fencing_token)
         best = self.found.get(contest)
         if best is not None and best.sequence_number <= sequence_number:
@@ -69,7 +73,7 @@ class Winners:
 
 
 def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Contest, Won]:
-    """Return the earliest valid claim for each lease, keyed by `(hashed task id, fencing token)`.
+    """Find who won each race to claim a task, keyed by `(hashed task id, fencing token)`.
 
     The log entries in `rows` may be unordered or repeated. Entries from senders not in `trusted` are ignored.
     """
@@ -86,8 +90,9 @@ def winner(
 ) -> Won | None:
     """Return the earliest claim in the log entries `rows` for `task` and `fencing_token`, or None.
 
-    `task` is the hashed task id. Entries that are malformed, late or from a sender not in `trusted` are
-    ignored. `rows` must go back far enough to include the first claim.
+    `task` is the hashed task id. An entry is ignored if it is malformed, was logged too long after its
+    creation, or has a sender that is not in `trusted`. `rows` must include every entry for this task and
+    token.
     """
     commitment = task.encode()  # rows without this commitment need not be decoded
     return winners((row for row in rows if commitment in row.message), trusted).get((task, fencing_token))

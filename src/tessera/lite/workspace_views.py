@@ -1,4 +1,4 @@
-"""Look up workspaces for a caller, and convert their rows to response models.
+"""Look up workspaces (tenants), and convert their rows to response models.
 
 See docs/decisions/lite-claims.md#visibility.
 """

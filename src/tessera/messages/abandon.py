@@ -21,7 +21,7 @@ from tessera.messages.sending import recipient_of
 
 
 class AbandonedMessage(Struct, frozen=True):
-    """The details of an interrupted message that was abandoned, or that a dry run would abandon.
+    """A half-sent message that the sender gave up on, or would give up on in a dry run.
 
     `delivered` is True if the recipient has the message, and None if the recipient's mailboxes cannot be
     checked.
@@ -39,9 +39,8 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
 
     With `dry_run`, nothing is moved. A copy that was already delivered stays with the recipient.
 
-    Raises `NotFound` if no send is unfinished. Raises `InvalidState` if the message was delivered and saved
-    as sent, so that only bookkeeping remains. The next send finishes that. May also raise `LedgerDamaged` or
-    `Unavailable`.
+    Raises `NotFound` if there is no unfinished message. Raises `InvalidState` if the message was already
+    delivered and saved as sent. May also raise `LedgerDamaged` or `Unavailable`.
     """
     try:
         with (
@@ -70,8 +69,8 @@ def _in_flight(ledger: Ledger) -> Record:
     intent.require_consistent()
     if ledger.row(intent.record.filename) is not None:
         raise InvalidState(
-            f"message {intent.record.filename} was already delivered, so it cannot be abandoned: "
-            "the next send will finish recording it"
+            f"message {intent.record.filename} was already delivered, so it cannot be abandoned: it "
+            "does not block this agent from sending"
         )
     return intent.record
 
@@ -87,8 +86,8 @@ def _delivered(catalog: Catalog, record: Record) -> bool | None:
 def _move(ledger: Ledger, record: Record) -> None:
     """Move a message's record from the `pending` directory to `abandoned`.
 
-    `active.json`, which points to the record, is removed first. A crash in between then leaves a record
-    without a pointer, which is valid. A pointer without a record would count as damage.
+    `active.json` points to the record, so it is removed first. Otherwise, a crash could leave it pointing to
+    a missing file.
     """
     pending = ledger.directory(PENDING)
     assert pending is not None

@@ -21,7 +21,7 @@ SENT: Final = "sent"
 
 
 class Catalog:
-    """A handle on the catalog, the root directory of all agents and their mail.
+    """A handle on the mail catalog, the root directory that holds every agent's mailboxes.
 
     Creating the handle neither requires nor creates the directory.
     """
@@ -34,7 +34,7 @@ class Catalog:
         except FileNotFoundError:
             self._root = None
         except OSError as error:
-            raise LedgerDamaged(f"the catalog {self.path} cannot be opened: {error.strerror}") from error
+            raise LedgerDamaged(f"the mail catalog {self.path} cannot be opened: {error.strerror}") from error
 
     def close(self) -> None:
         """Close the catalog directory."""
@@ -44,7 +44,7 @@ class Catalog:
 
     @property
     def root(self) -> Directory:
-        """The catalog directory. Raises `NotFound` if it does not exist."""
+        """The root directory of all mail. Raises `NotFound` if it does not exist."""
         if self._root is None:
             raise NotFound(
                 f"no catalog at {self.path}: create it with `tessera message agents add HOST.ADDRESS`"
@@ -52,7 +52,7 @@ class Catalog:
         return self._root
 
     def make(self) -> Directory:
-        """Return the catalog directory, creating it with owner-only permissions if it is missing."""
+        """Return the root directory of all mail, creating it with owner-only permissions if needed."""
         make_path(self.path, 0o700)
         if self._root is None:
             self._root = Directory.open(self.path, self.runtime.token)
@@ -68,7 +68,7 @@ class Catalog:
                 with file_lock.shared(root, self.runtime):
                     book = agents.read_book(root)
         except OSError as error:
-            raise LedgerDamaged(f"the catalog {self.path} cannot be read: {error.strerror}") from error
+            raise LedgerDamaged(f"the mail catalog {self.path} cannot be read: {error.strerror}") from error
         return book
 
     def find(self, wanted: str) -> Subject:
@@ -76,10 +76,9 @@ class Catalog:
         return addresses.resolve(self.book(), wanted, self.path)
 
     def contested(self) -> legacy_identities.Contested:
-        """Return the names that several agents shared before agents had unique ids.
+        """Map each name that several agents once shared to the ids generated for those agents.
 
-        The result maps each shared name to the new ids that `migrate_ids` assigned to tell those agents
-        apart.
+        Such names date from before agents had unique ids.
         """
         return legacy_identities.read(self.root)
 

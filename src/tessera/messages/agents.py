@@ -73,7 +73,7 @@ class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """An agent and the location of its directory, `agents/<host_folder>/<folder>`."""
+    """A mailbox owner: an agent, and its directory `agents/<host_folder>/<folder>`."""
 
     agent: Agent
     host_folder: str
@@ -89,7 +89,7 @@ class Subject:
 class Book:
     """An address book: a snapshot of all agents that can exchange mail.
 
-    `faults` has an error message for each agent whose directory or `agent.json` could not be read.
+    `subjects` lists the agents. `faults` has an error message for each agent that could not be loaded.
     """
 
     subjects: list[Subject] = field(default_factory=list)
@@ -133,7 +133,7 @@ def read_book(root: Directory) -> Book:
 
 
 def _agent_directories(root: Directory, book: Book) -> Iterator[tuple[str, str, Directory]]:
-    """Open and yield each directory that could hold an agent. Symlinks are skipped."""
+    """Open and yield each `agents/<host>/<name>` directory under `root`, skipping symlinks."""
     agents = root.sub_or_none(AGENTS)
     if agents is None:
         return

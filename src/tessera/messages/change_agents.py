@@ -1,4 +1,4 @@
-"""Operations that add, rename and retire agents, and give ids to agents that predate ids."""
+"""Operations that add, rename and retire agents, and assign ids to old agents that have none."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def add(catalog: Catalog, bus_address: str, name: str | None = None, id: str | N
         if (fault := agent.fault()) is not None:
             raise InvalidRequest(fault)
         if any(entry.agent.known_id == new_id for entry in book.subjects):
-            raise InvalidState(f"the id {new_id!r} is already in use")
+            raise InvalidState(f"the id {new_id!r} is already in use by another agent")
         subject = Subject(agent, host, agent.identity)
         with (
             root.make_sub(agents.AGENTS, sync=True) as hosts,
@@ -80,9 +80,9 @@ def retire(catalog: Catalog, wanted: str) -> Subject:
 def migrate_ids(catalog: Catalog) -> list[Subject]:
     """Assign an id to each agent that lacks one, and return the agents that changed.
 
-    The id is normally the agent's name, `<host>.<identity>`. If a retired agent has the same name as an
-    active agent, the retired agent gets a UUIDv7 instead. The UUIDs are saved first, so an interrupted run
-    resumes with the same ids.
+    An agent's existing name, such as `laptop.ann`, becomes its id. If a retired and an active agent share a
+    name, the retired one gets a UUIDv7 instead. The UUIDs are saved first, so an interrupted run resumes with
+    the same ids.
 
     Raises `AmbiguousAgent`, before writing anything, if it is unclear which agent keeps a shared name. May
     also raise `LedgerDamaged` or `Unavailable`.
@@ -126,7 +126,7 @@ def _locked(catalog: Catalog) -> Iterator[tuple[Directory, Book]]:
         with file_lock.exclusive(root, catalog.runtime):
             yield root, agents.read_book(root)
     except OSError as error:
-        raise Unavailable(f"the catalog {catalog.path} cannot be changed: {error.strerror}") from error
+        raise Unavailable(f"the mail catalog {catalog.path} cannot be changed: {error.strerror}") from error
 
 
 def _require_free(book: Book, host: str, address: str, ignore: Subject | None = None) -> None:
@@ -146,7 +146,10 @@ def _identity(book: Book, host: str, address: str) -> str:
 
 
 def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contested) -> dict[Subject, str]:
-    """Choose an id for each agent that lacks one, reusing any that an interrupted run had chosen."""
+    """Choose an id for each agent that lacks one.
+
+    If an earlier migration was interrupted, the ids that it saved are reused.
+    """
     used = {entry.agent.id for entry in book.subjects if entry.agent.id is not None}
     fresh: dict[Subject, str] = {}
     for legacy in sorted({entry.agent.legacy_identity for entry in book.subjects if entry.agent.id is None}):
@@ -160,8 +163,8 @@ def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contes
         if len(keepers) > 1 or (live and legacy in used):
             places = ", ".join(entry.place for entry in unmigrated)
             raise AmbiguousAgent(
-                f"several agents are named {legacy!r}, and it is unclear which one should get that name "
-                f"as its id: {places}"
+                f"several agents are named {legacy!r}, but only one can keep that name as its id: "
+                f"{places}; set a unique `id` in the others' agent.json"
             )
         keeper = next(iter(keepers), None)
         recorded = sorted(contested.get(legacy, frozenset()) - used)

@@ -47,7 +47,7 @@ class Directory:
 
     @classmethod
     def open(cls, path: str, temps: Callable[[], str]) -> Directory:
-        """Open a user-supplied path. Symlinks in this path are trusted and followed."""
+        """Open the directory at `path`. Unlike the other methods, this follows symlinks."""
         return cls(os.open(path, _DIRECTORY), path, temps)
 
     def __enter__(self) -> Directory:
@@ -193,7 +193,7 @@ class Directory:
     def _discard(self, temp: str) -> None:
         """Remove a temporary file, ignoring errors.
 
-        If the file remains, readers skip it and `sweep` removes it later.
+        A leftover file is harmless, because readers skip temporary names.
         """
         with suppress(OSError):
             os.unlink(temp, dir_fd=self.fd)

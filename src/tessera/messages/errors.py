@@ -6,7 +6,11 @@ from tessera.core.errors import TesseraError
 
 
 class LedgerDamaged(TesseraError):
-    """An agent's message files are missing, corrupt, unreadable or inconsistent with each other."""
+    """A mail file is missing or damaged. Restore only the file that the error names from a backup.
+
+    Restoring the whole directory would drop the messages that were sent after the backup. This error is also
+    raised if a file cannot be read, for example because of its permissions.
+    """
 
     code, status, title, definite = "ledger_damaged", 409, "Ledger damaged", True
 
@@ -24,7 +28,7 @@ class PendingStuck(TesseraError):
 
 
 class IncompleteCoverage(TesseraError):
-    """Sent messages cannot be counted exactly, because the agent's history is missing or incomplete."""
+    """Sent messages cannot be counted, because the sender's record of them is missing or incomplete."""
 
     code, status, title, definite = "incomplete_coverage", 409, "Incomplete coverage", True
 

@@ -18,7 +18,7 @@ from tessera.messages.sending import Draft
 
 
 def is_mailbox_name(name: str) -> bool:
-    """Return True if `name` is valid for the external mailbox, which test harnesses use.
+    """Return True if `name` is a valid directory name for a test harness's mailbox.
 
     The name must be a single path component other than `agents`.
     """
@@ -26,7 +26,7 @@ def is_mailbox_name(name: str) -> bool:
 
 
 def open_boxes(catalog: Catalog, name: str) -> Boxes:
-    """Open the `inbox` and `archive` directories of the test harness's mailbox `name`.
+    """Open the `inbox` and `archive` of `name`, a mailbox that belongs to no agent.
 
     Raises `NotFound` if the inbox is missing. It is never created implicitly.
     """
@@ -55,7 +55,7 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
 
     For the harness, pass the name of its mailbox (`TESSERA_EVAL_REQUESTER`) as `sender` or `to`.
 
-    The message is not recorded as sent, so duplicates cannot be detected. A draft with an idempotency key
+    No copy is kept in the sender's history, so duplicates cannot be detected. A draft with an idempotency key
     therefore raises `InvalidRequest`. May also raise `NotFound` or `Unavailable`.
     """
     draft.validate()
@@ -105,5 +105,6 @@ def _deliver(catalog: Catalog, boxes: Boxes, content: bytes) -> str:
             continue
         return filename
     raise Unavailable(
-        "the message was not sent, because no unused message filename was found: try again", definite=True
+        "the message was not sent, because every randomly generated filename was taken: try again",
+        definite=True,
     )

@@ -11,13 +11,13 @@ from msgspec import UNSET, Struct, UnsetType
 
 
 class Unavailable(Struct, frozen=True, tag_field="_tag", tag="unavailable"):
-    """The `coverage` value for an agent whose sent messages have never been recorded."""
+    """A marker that an agent has no record of sent messages, so it is unknown what the agent sent."""
 
 
 class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
-    """Marks a list of sent messages as complete from the time `since` onward.
+    """A marker that a list of sent messages has no gaps after a start time.
 
-    `since` is a Unix time in milliseconds.
+    `since` is that time, in Unix milliseconds.
     """
 
     since: int
@@ -26,7 +26,7 @@ class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
 class Partial(Struct, frozen=True, tag_field="_tag", tag="partial"):
     """Marks a list of sent messages as possibly incomplete, because a send has not finished.
 
-    `pending` is the number of unfinished sends. All other messages from the time `since` onward are listed.
+    `pending` is the number of unfinished sends. `since` is the time at which the list starts.
     """
 
     since: int
@@ -61,8 +61,8 @@ class SentMessageRow(Struct, frozen=True, rename=_NAMES):
 class SentMessages(Struct, frozen=True):
     """The output of `sent --json`: an agent's sent messages.
 
-    `coverage` says when recording began, since earlier messages are not listed, and whether a send is
-    unfinished.
+    `coverage` says how complete the list is: the time at which it starts, and whether a message is still
+    being sent.
     """
 
     coverage: Coverage

@@ -54,8 +54,8 @@ class Intent:
         """
         if self.active is not None and self.record is not None and self.active != as_active(self.record):
             raise LedgerDamaged(
-                "active.json does not match the pending message; restore the agent's resources/sent "
-                "directory from a backup"
+                "active.json does not match the pending message in "
+                f"pending/{ledger_documents.digest(self.record)}.json"
             )
 
 
@@ -92,7 +92,7 @@ class Ledger:
         return self._open[name]
 
     def made(self, name: str) -> Directory:
-        """Return the ledger's open subdirectory `name`. Call `make` first."""
+        """Return the subdirectory `name`, which an earlier call to `make` must have opened."""
         return self._open[name]
 
     def index(self) -> Index | None:
@@ -111,12 +111,11 @@ class Ledger:
         """
         if self.intent().open or any(self.names(name) for name in (MESSAGES, COMMITS, KEYS)):
             raise LedgerDamaged(
-                f"the sent-message ledger has files but no index.json: {self.sent.path}; restore the "
-                "agent's resources/sent directory from a backup"
+                f"the sent-message ledger has files but no index.json: {self.sent.where(INDEX)} is missing"
             )
 
     def intent(self) -> Intent:
-        """Read what an unfinished send has saved so far. The result is empty if there is none.
+        """Read the files of the message that is being sent. Both fields are None if there is none.
 
         Raises `LedgerDamaged` or `OSError`.
         """
@@ -127,7 +126,7 @@ class Ledger:
         if len(names) > 1:
             raise LedgerDamaged(
                 "more than one message is pending, but only one send can be in progress: "
-                f"{self.sent.where(PENDING)}; restore the agent's resources/sent directory from a backup"
+                f"{self.sent.path}/pending contains {', '.join(names)}"
             )
         return Intent(active, self._pending(names[0]) if names else None)
 
@@ -135,15 +134,13 @@ class Ledger:
         stem = _stem(name, "pending message")
         if not naming.is_digest(stem):
             raise LedgerDamaged(
-                f"a file in pending/ is not named after a hash: {name!r}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"a file in pending/ is not named after a hash: {self.sent.path}/pending/{name}"
             )
         record = self._parsed(PENDING, name, Record, "pending message")
         assert record is not None
         if ledger_documents.digest(record) != stem:
             raise LedgerDamaged(
-                f"the pending message does not match its hash: {name}; restore the agent's resources/sent "
-                "directory from a backup"
+                f"the pending message does not match its hash: {self.sent.path}/pending/{name}"
             )
         return record
 
@@ -152,8 +149,7 @@ class Ledger:
         row = self._parsed(MESSAGES, filename + SUFFIX, Record, "sent record")
         if row is not None and row.filename != filename:
             raise LedgerDamaged(
-                f"a sent message does not match its file name: {filename}{SUFFIX}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"a sent message does not match its file name: {self.sent.path}/messages/{filename}.json"
             )
         return row
 
@@ -165,21 +161,20 @@ class Ledger:
         node = self._parsed(COMMITS, name + SUFFIX, Node, "hash chain entry")
         if node is not None and ledger_documents.digest(node) != name:
             raise LedgerDamaged(
-                f"a hash chain entry does not match its file name: {name}{SUFFIX}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"a hash chain entry does not match its file name: {self.sent.path}/commits/{name}.json"
             )
         return node
 
     def receipt(self, name: str) -> Receipt | None:
-        """Return the receipt that maps an idempotency key to its message, or None.
+        """Read the file that maps an idempotency key to its message, or return None if it is missing.
 
-        `name` is the digest of the recipient and the key. Raises `LedgerDamaged` or `OSError`.
+        `name` is the hash of the pair `[recipient, key]`. Raises `LedgerDamaged` or `OSError`.
         """
         receipt = self._parsed(KEYS, name + SUFFIX, Receipt, "idempotency key file")
         if receipt is not None and ledger_documents.key_digest(receipt.to, receipt.key) != name:
             raise LedgerDamaged(
-                f"an idempotency key file does not match its name: {name}{SUFFIX}; restore the agent's "
-                "resources/sent directory from a backup"
+                "an idempotency key file does not match its name: the recipient or key in "
+                f"{self.sent.path}/keys/{name}.json has changed"
             )
         return receipt
 
@@ -198,20 +193,17 @@ class Ledger:
     def tip(self, index: Index) -> tuple[Node, Record] | None:
         """Return the newest hash chain entry and its message record, or None if the ledger is empty.
 
-        Both are validated, in constant time. Raises `LedgerDamaged` or `OSError`.
+        Only these two files are validated, not the whole chain. Raises `LedgerDamaged` or `OSError`.
         """
         if index.tip is None:
             return None
         node = self.node(index.tip)
         if node is None:
-            raise LedgerDamaged(
-                f"missing hash chain entry {index.tip}; restore the agent's resources/sent directory from "
-                "a backup"
-            )
+            raise LedgerDamaged(f"missing hash chain entry {index.tip}.json in {self.sent.path}/commits")
         if node.ordinal != index.count:
             raise LedgerDamaged(
-                f"a hash chain entry is out of sequence: {index.tip}; restore the agent's resources/sent "
-                "directory from a backup"
+                f"a hash chain entry is out of sequence: {self.sent.path}/commits/{index.tip}.json "
+                f"has position {node.ordinal}, but index.json counts {index.count} messages"
             )
         return node, self.committed_row(node)
 
@@ -223,13 +215,13 @@ class Ledger:
         row = self.row(node.filename)
         if row is None:
             raise LedgerDamaged(
-                f"the sent-message ledger lists a missing message {node.filename}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"the sent-message ledger lists a missing message {node.filename}.json in "
+                f"{self.sent.path}/messages"
             )
         if ledger_documents.digest(row) != node.row_digest:
             raise LedgerDamaged(
-                f"a sent message does not match its hash in the ledger: {node.filename}; restore the "
-                "agent's resources/sent directory from a backup"
+                f"a sent message does not match its hash in the ledger: {node.filename}.json in "
+                f"{self.sent.path}/messages"
             )
         return row
 
@@ -243,27 +235,25 @@ class Ledger:
 
 def _stem(name: str, label: str) -> str:
     if not name.endswith(SUFFIX):
-        raise LedgerDamaged(
-            f"unexpected {label} entry {name!r}; restore the agent's resources/sent directory from a backup"
-        )
+        raise LedgerDamaged(f"unexpected {label} entry {name!r} in the sent-message ledger: not a .json file")
     return name.removesuffix(SUFFIX)
 
 
 def require_newest(record: Record, newest: Record | None) -> None:
-    """Raise `LedgerDamaged` unless `record` equals `newest`, the most recently sent message.
+    """Check that a leftover file in `pending/` is a copy of the most recently sent message.
 
-    Call this when `record` was sent but its temporary copy is still on disk. Each send first cleans up after
-    the previous one, so only the newest message can have such a copy.
+    `record` is the leftover. Each send cleans up after the previous one, so any other leftover raises
+    `LedgerDamaged`.
     """
     if newest is None or newest.filename != record.filename:
         raise LedgerDamaged(
-            f"active.json is missing for the sent message: {record.filename}; restore the agent's "
-            "resources/sent directory from a backup"
+            f"active.json is missing for the sent message: {record.filename} still has a copy in "
+            f"pending/{ledger_documents.digest(record)}.json"
         )
     if newest != record:
         raise LedgerDamaged(
-            f"the pending message does not match the ledger's latest entry: {record.filename}; restore "
-            "the agent's resources/sent directory from a backup"
+            f"pending/{ledger_documents.digest(record)}.json does not match the ledger's latest "
+            f"entry, messages/{record.filename}.json"
         )
 
 
@@ -287,6 +277,6 @@ def as_receipt(record: Record) -> Receipt:
 
 
 def receipt_name(record: Record) -> str:
-    """Return the filename, without `.json`, under which a sent message's idempotency key is saved."""
+    """Return the name, without `.json`, of the file that maps `record`'s idempotency key to it."""
     assert record.idempotency_key is not None
     return ledger_documents.key_digest(record.to, record.idempotency_key)

@@ -45,7 +45,7 @@ class Index(Document, frozen=True):
     def fault(self) -> str | None:
         """Return a description of the first invalid field, or None if all are valid.
 
-        `tip` must be None if and only if `count` is 0.
+        An empty ledger (`count` is 0) must have no newest entry (`tip`). Any other ledger must have one.
         """
         if self.version != 1:
             return f"unsupported ledger index version {self.version}"
@@ -57,7 +57,7 @@ class Index(Document, frozen=True):
 
 
 class Active(Document, frozen=True, rename={"record_digest": "recordDigest"}):
-    """The contents of `active.json`, which points to the one message that is being sent."""
+    """The contents of `active.json`, which points to the message that an agent is sending now."""
 
     version: int
     filename: str
@@ -150,8 +150,8 @@ class Record(Document, frozen=True, rename=_RECORD_NAMES):
     def fault(self) -> str | None:
         """Return a description of the first invalid field, or None if all are valid.
 
-        Format version 2 requires `from_kind` and `to_kind`, which say whether each party is an agent. Version
-        1 allows neither these nor the address fields.
+        Format version 2 requires `from_kind` and `to_kind`. Version 1 allows neither of them, nor
+        `from_address` or `to_address`.
         """
         kinds = (self.from_kind, self.to_kind)
         if self.version not in (1, 2):

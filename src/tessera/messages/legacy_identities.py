@@ -3,8 +3,7 @@
 Agents used to be known only by name (`<host>.<identity>`), and a new agent could reuse a retired agent's
 name. In a version 1 message record, such a name can mean either agent.
 
-If the record is among an agent's own sent messages, the sender must be that agent. Otherwise the agent is
-unknown.
+The name can be resolved in one case only: the sender of a message in an agent's own history is that agent.
 """
 
 from __future__ import annotations
@@ -42,17 +41,14 @@ class Collision(
 
 
 class Collisions(Struct, frozen=True, forbid_unknown_fields=True):
-    """The contents of `legacy-id-collisions.json`: old names that several agents once shared."""
+    """The contents of `legacy-id-collisions.json`: names that were used by more than one agent."""
 
     schema: Literal["st2.catalog-legacy-id-collisions.v1"]
     entries: list[Collision]
 
 
 class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
-    """An agent that was given a generated id because another agent had the same name.
-
-    Normally an agent's name, `<host>.<identity>`, becomes its id.
-    """
+    """An agent that got a generated id, because its name was already another agent's id."""
 
     legacy_bus_identity: str
     kept_by_agent_id: str
@@ -64,9 +60,9 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
 
 
 class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
-    """The contents of `agent-id-migration.json`, which lists agents that had duplicate names.
+    """The contents of `agent-id-migration.json`, which lists the agents that got generated ids.
 
-    When ids were introduced, an agent's name became its id. These agents got generated ids instead.
+    An agent got a generated id if its name was not unique.
     """
 
     schema: Literal["st2.agent-id-migration.v1"]
@@ -78,7 +74,7 @@ class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrat
 class Party:
     """A message's sender or recipient.
 
-    `id` is the id to reply to, or None if the agent cannot be determined.
+    `id` is that party's id, or None if the message uses an old name that several agents had.
     """
 
     kind: str
@@ -87,16 +83,16 @@ class Party:
 
     @property
     def shown(self) -> str:
-        """The name to display, plus `(historical address)` if several agents once had that name."""
+        """The name to display. An ambiguous old name gets the suffix " (historical address)"."""
         return self.value if self.id is not None else f"{self.value} (historical address)"
 
 
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
     """Work out which agent is meant by `value`, the sender or recipient in a message record.
 
-    Usually `value` is the agent's id. Version 1 records use names instead, and the names in `contested`
-    belonged to several agents. For those names, the result's id is `owner`: the caller's own knowledge of who
-    is meant, or None.
+    Usually `value` is the agent's id. Version 1 records use names instead, and a name in `contested` is
+    ambiguous. Such a name resolves to `owner`. Pass the agent's id as `owner` if you know it, as for the
+    sender in an agent's own history, and otherwise None.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:
@@ -105,7 +101,7 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
 
 
 def read(root: Directory) -> Contested:
-    """Return a map from each duplicate agent name to the ids generated to tell the agents apart.
+    """Map each name that several agents shared to the ids that were generated for them.
 
     The ids are read from `legacy-id-collisions.json` and `agent-id-migration.json`. A missing file counts as
     empty. An unreadable or invalid file raises `LedgerDamaged`.

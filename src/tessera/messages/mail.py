@@ -66,7 +66,7 @@ class Mail:
     def __init__(
         self, path: str | Path, *, runtime: Runtime | None = None, external: str | None = None
     ) -> None:
-        """Open the directory that holds the agents and their mail, without creating anything.
+        """Open the root directory of the agents' mailboxes, without creating anything.
 
         Args:
             path: The directory to open. It does not have to exist yet.
@@ -177,7 +177,7 @@ class Mail:
                 `mail.find(address).agent.id`.
 
         Returns:
-            The messages, and `coverage`: when recording began, and whether a send is unfinished.
+            The messages, and a `coverage` field that says how complete the list is.
         """
         contested = self.catalog.contested()
         history = read_ledger.read(self.catalog, self.catalog.find(wanted))
@@ -289,7 +289,7 @@ class Mail:
         return verify.verify(self.catalog, subjects)
 
     def stuck(self, sender: str) -> abandon.AbandonedMessage:
-        """Return the message of an interrupted send. This is a dry run of `abandon`.
+        """Return the mail that `sender` started to send but never finished. Changes nothing.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -305,7 +305,7 @@ class Mail:
         return abandon.abandon(self.catalog, self.catalog.find(sender), dry_run=True)
 
     def abandon(self, sender: str) -> abandon.AbandonedMessage:
-        """Abandon an interrupted send so that the sender can send again.
+        """Give up on a half-sent message, which would otherwise block the agent's later messages.
 
         The message is moved to the sender's `resources/sent/abandoned` directory. A copy that was already
         delivered stays with the recipient.
@@ -327,7 +327,7 @@ class Mail:
         """List all agents, including retired ones.
 
         Returns:
-            A snapshot of the catalog. Its `subjects` field lists the agents. Its `faults` field has an error
+            An address book. Its `subjects` field lists the agents. Its `faults` field has an error
             for each agent whose file could not be read.
         """
         return self.catalog.book()
@@ -403,8 +403,8 @@ class Mail:
     def migrate_ids(self) -> list[Subject]:
         """Assign a permanent id to each agent that lacks one.
 
-        The id is normally the agent's original name, such as `laptop.ann`. If that name was reused after an
-        agent was retired, the retired agent gets a new UUIDv7 instead. An interrupted run is safe to repeat.
+        An agent's original name, such as `laptop.ann`, becomes its id. If a retired and an active agent share
+        a name, the retired one gets a UUIDv7 instead. An interrupted run is safe to repeat.
 
         Returns:
             The agents that changed.

@@ -1,4 +1,4 @@
-"""The idempotent steps that deliver a message and record it in the sender's ledger.
+"""The idempotent steps that deliver a message and record it in the sender's history (ledger).
 
 Order matters. A message's content is durable before the recipient can see it, and it counts as sent only
 after delivery. If the process crashes at any point, the next send resumes from the files on disk with the
@@ -38,9 +38,10 @@ from tessera.messages.mailboxes import Boxes
 
 @dataclass(slots=True)
 class Publication:
-    """A message that is being sent, with the sender's ledger and the recipient's mailboxes.
+    """A message that is being sent, with the directories that sending writes to.
 
-    `recipient` is None if the sender's ledger already shows that the message was delivered.
+    `ledger` is the sender's record of sent messages. `recipient` holds the recipient's mailboxes, or None if
+    the message is known to be delivered already.
     """
 
     ledger: Ledger
@@ -52,8 +53,7 @@ class Publication:
 def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
     """Return the index of a sent-message ledger, creating `index.json` if it is missing.
 
-    A new index stores the current time as the start of the ledger's coverage: every message sent from then on
-    is listed.
+    A new index stores the current time. The ledger lists every message that is sent from then on.
 
     Raises `LedgerDamaged` if the ledger has message files but no index, or if the files of its newest message
     are damaged. May raise `OSError`.
@@ -85,7 +85,7 @@ def reserve(publication: Publication) -> None:
 
 
 def activate(publication: Publication) -> None:
-    """Mark this message as the sender's one send in progress, by writing `active.json`."""
+    """Write `active.json`, which marks this message as the one being sent."""
     _ensure_file(
         publication.ledger.sent,
         ACTIVE,
@@ -103,7 +103,7 @@ def deliver(publication: Publication) -> None:
 
 
 def record_row(publication: Publication) -> None:
-    """After delivery, save the sender's own copy of the message (its "row") in `messages/`."""
+    """After delivery, save a copy of the message in the sender's `sent/messages` directory."""
     directory = publication.ledger.made(MESSAGES)
     _ensure_file(
         directory,
@@ -128,10 +128,7 @@ def link_node(publication: Publication) -> None:
 
 
 def commit_head(publication: Publication) -> None:
-    """Commit the send by making `index.json` point to the message's entry in the hash chain.
-
-    From here on, the message counts as sent.
-    """
+    """Mark the message as sent, by making it the newest entry in the sender's `index.json`."""
     node = next_node(publication.index, publication.record)
     if node.ordinal > ledger_documents.U64_MAX:
         raise LedgerDamaged(
@@ -183,8 +180,8 @@ STEPS: Final[dict[str | None, tuple[Callable[[Publication], None], str]]] = {
 def run_steps(publication: Publication, runtime: Runtime, state: str | None = NEW) -> None:
     """Deliver a message and record it as sent. `state` says how far an earlier try got.
 
-    Raises `LedgerDamaged`, `MessageCollision` or `OSError`. Progress is saved on disk, so the sender's next
-    send can finish this one.
+    Raises `LedgerDamaged`, `MessageCollision` or `OSError`. Progress is saved on disk, so an interrupted
+    delivery resumes when the agent next sends a message.
     """
     while state != PUBLISHED:
         step, after = STEPS[state]

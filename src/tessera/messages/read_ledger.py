@@ -19,7 +19,6 @@ from tessera.messages.ledger import (
     COMMITS,
     KEYS,
     MESSAGES,
-    SUFFIX,
     Intent,
     Ledger,
     as_receipt,
@@ -36,8 +35,8 @@ _TRIES: Final = 3  # Attempts at an unlocked read that races with ledger creatio
 class History:
     """An agent's sent messages, sorted by time and filename.
 
-    `coverage` says when recording began, since earlier messages are not listed, and whether a send is
-    unfinished.
+    `coverage` says how complete the list is: the time at which it starts, and whether a message is still
+    being sent.
     """
 
     coverage: Coverage
@@ -122,31 +121,29 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
     for ordinal in range(index.count, 0, -1):
         if name is None:
             raise LedgerDamaged(
-                f"the sent-message ledger's length does not match its index: {ordinal} entries are "
-                "missing; restore the agent's resources/sent directory from a backup"
+                f"the sent-message ledger's length does not match its index: {ordinal} entries that "
+                f"{ledger.sent.path}/index.json counts are missing"
             )
         node = ledger.node(name)
         if node is None:
-            raise LedgerDamaged(
-                f"missing hash chain entry {name}; restore the agent's resources/sent directory from a backup"
-            )
+            raise LedgerDamaged(f"missing hash chain entry {name}.json in {ledger.sent.path}/commits")
         if node.ordinal != ordinal:
             raise LedgerDamaged(
-                f"a hash chain entry is out of sequence: {name} has position {node.ordinal}, expected "
-                f"{ordinal}; restore the agent's resources/sent directory from a backup"
+                f"a hash chain entry is out of sequence: {ledger.sent.path}/commits/{name}.json has "
+                f"position {node.ordinal}, expected {ordinal}"
             )
         if node.filename in chain.rows:
             raise LedgerDamaged(
-                f"the sent-message ledger lists a message twice: {node.filename}; restore the agent's "
-                "resources/sent directory from a backup"
+                "the sent-message ledger lists a message twice: "
+                f"{ledger.sent.path}/commits/{name}.json repeats {node.filename}"
             )
         chain.rows[node.filename] = ledger.committed_row(node)
         chain.nodes.add(name)
         name = node.previous
     if name is not None:
         raise LedgerDamaged(
-            f"the sent-message ledger's length does not match its index: found an extra entry {name}; "
-            "restore the agent's resources/sent directory from a backup"
+            f"the sent-message ledger is longer than {ledger.sent.path}/index.json says: found an "
+            f"extra entry {name}.json in commits/"
         )
     return chain
 
@@ -161,9 +158,9 @@ def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
 
 
 def _check_intent(intent: Intent, chain: Chain) -> None:
-    """Raise `LedgerDamaged` if `active.json`, the marker of a send in progress, names a wrong message.
+    """Check that `active.json`, which marks the message being sent, points to a real message.
 
-    The message must be waiting in `pending/` or, if only cleanup remains, be the newest in `chain`.
+    That message must be in `pending/`, or be the most recently sent one. Otherwise, raise `LedgerDamaged`.
     """
     active = intent.active
     if active is None:
@@ -171,27 +168,26 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
     if active.filename not in chain.rows:
         if intent.record is None:
             raise LedgerDamaged(
-                f"in-flight message {active.filename} is not recorded as sent and has no pending file; "
-                "restore the agent's resources/sent directory from a backup"
+                f"in-flight message {active.filename} is not recorded as sent: active.json names it, "
+                f"but its file pending/{active.record_digest}.json is missing"
             )
         return
     assert chain.newest is not None
     if chain.newest.filename != active.filename:
         raise LedgerDamaged(
-            f"active.json is stale: it names {active.filename}, which was sent before the latest message; "
-            "restore the agent's resources/sent directory from a backup"
+            f"active.json says that {active.filename} is still being sent, but it was sent before the "
+            "latest message"
         )
     if ledger_documents.digest(chain.newest) != active.record_digest:
         raise LedgerDamaged(
-            f"in-flight message {active.filename} does not match the sent message; restore the agent's "
-            "resources/sent directory from a backup"
+            f"the hash in active.json does not match the sent message in messages/{active.filename}.json"
         )
 
 
 def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> None:
-    """Check that the ledger's `messages/` and `commits/` directories contain no stray files.
+    """Check that the sender's `messages/` and `commits/` directories contain no stray files.
 
-    Each file must belong to a sent message in `chain`, or to the unfinished send that `intent` describes.
+    Each file must belong to a sent message (`chain`) or to the message being sent (`intent`).
     """
     explained = chain.nodes
     for filename in ledger.stems(MESSAGES, "sent record"):
@@ -199,28 +195,28 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
             continue
         if intent.active is None or filename != intent.active.filename:
             raise LedgerDamaged(
-                f"the sent-message ledger does not list message {filename}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"the sent-message ledger does not list message {filename}, but "
+                f"{ledger.sent.path}/messages/{filename}.json exists"
             )
         extra = ledger.row(filename)
         if extra is None or ledger_documents.digest(extra) != intent.active.record_digest:
             raise LedgerDamaged(
-                f"active.json does not match the partly sent message {filename}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"{ledger.sent.path}/active.json does not match the partly sent message in "
+                f"messages/{filename}.json"
             )
         explained = explained | {ledger_documents.digest(next_node(index, extra))}
     for name in ledger.stems(COMMITS, "hash chain entry"):
         if name not in explained:
             raise LedgerDamaged(
-                f"the sent-message ledger does not list hash chain entry {name}; restore the agent's "
-                "resources/sent directory from a backup"
+                "the sent-message ledger does not list hash chain entry "
+                f"{ledger.sent.path}/commits/{name}.json"
             )
 
 
 def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
-    """Check that `keys/` has exactly one file for each message with an idempotency key, and nothing else.
+    """Check that the idempotency key files in `keys/` match the sent messages one to one.
 
-    The one exception is an unfinished send, whose file is allowed to be missing.
+    Only messages with an idempotency key have such a file. A message that is still being sent may lack it.
     """
     in_flight = {document.filename for document in (intent.active, intent.record) if document is not None}
     keyed = [row for row in chain.rows.values() if row.idempotency_key is not None]
@@ -230,18 +226,17 @@ def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
         receipt = ledger.receipt(name)
         if name not in expected:
             raise LedgerDamaged(
-                f"the sent-message ledger does not list idempotency key file {name}{SUFFIX}; restore the "
-                "agent's resources/sent directory from a backup"
+                f"no sent message uses the idempotency key in {ledger.sent.path}/keys/{name}.json"
             )
         if receipt != as_receipt(expected[name]):
             raise LedgerDamaged(
-                f"idempotency key file does not match the sent message: {name}{SUFFIX}; restore the "
-                "agent's resources/sent directory from a backup"
+                f"{ledger.sent.path}/keys/{name}.json does not match the sent message that used its "
+                "idempotency key"
             )
     for row in keyed:
         name = receipt_name(row)
         if expected[name] is not row or (name not in found and row.filename not in in_flight):
             raise LedgerDamaged(
-                f"the idempotency key file is missing for message: {row.filename}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"the idempotency key file is missing for message: {row.filename} should be recorded "
+                f"in {ledger.sent.path}/keys/{name}.json"
             )

@@ -24,8 +24,8 @@ def recover(
     Returns the updated index and the record of the interrupted message. The record is None if no send was
     interrupted. A caller that is retrying the same message can take the original filename from the record.
 
-    `recipients(record)` opens the recipient's mailboxes. `owner` is the tag in the names of the sender's
-    temporary files, which are removed.
+    `recipients(record)` opens the recipient's mailboxes. This function also deletes the sender's leftover
+    temporary files, which have the tag `owner` in their names.
 
     Raises `PendingStuck` if the recipient cannot be found, and may raise `LedgerDamaged`, `MessageCollision`
     or `OSError`.
@@ -45,8 +45,8 @@ def recover(
     if row is not None:
         if row != intent.record:
             raise LedgerDamaged(
-                f"active.json does not match the stored message {row.filename}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"{ledger.sent.path}/messages/{row.filename}.json does not match the copy of the "
+                "message in pending/"
             )
         publish.run_steps(publication, runtime)  # The row proves that the message was delivered.
         return publication.index, intent.record
@@ -59,7 +59,7 @@ def recover(
 def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
     """Return the interrupted message if it was already recorded as sent, and otherwise None.
 
-    In that case, only temporary files remain to be cleaned up.
+    A message that is recorded as sent needs no more work, apart from deleting temporary files.
     """
     active, record = intent.active, intent.record
     tip = ledger.tip(index) if intent.open else None
@@ -67,19 +67,19 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
     if active is not None and newest is not None and newest.filename == active.filename:
         if ledger_documents.digest(newest) != active.record_digest:
             raise LedgerDamaged(
-                f"active.json does not match the sent message {active.filename}; restore the agent's "
-                "resources/sent directory from a backup"
+                f"{ledger.sent.path}/active.json does not match the sent message in "
+                f"messages/{active.filename}.json"
             )
         if record is not None and record != newest:
             raise LedgerDamaged(
-                "active.json does not match the pending message; restore the agent's resources/sent "
-                "directory from a backup"
+                f"{ledger.sent.path}/active.json does not match the pending message in "
+                f"pending/{ledger_documents.digest(record)}.json"
             )
         return newest
     if active is not None and record is None:
         raise LedgerDamaged(
             f"in-flight message {active.filename} cannot be resumed, because its file in pending/ is "
-            "missing; restore the agent's resources/sent directory from a backup"
+            f"missing: {ledger.sent.path}/pending/{active.record_digest}.json"
         )
     if active is not None or record is None or ledger.row(record.filename) is None:
         return None

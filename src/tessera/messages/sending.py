@@ -56,7 +56,7 @@ class Draft:
 
 @dataclass(frozen=True, slots=True)
 class Sender:
-    """An agent that is sending, with its record of sent messages (`ledger`) locked for writing."""
+    """The sender of a message, with its record of sent messages (`ledger`) locked for writing."""
 
     catalog: Catalog
     subject: Subject
@@ -68,8 +68,9 @@ class Sender:
 def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draft) -> str:
     """Deliver a message from one agent to another and return its filename.
 
-    A repeated idempotency key returns the original filename, or raises `IdempotencyConflict` if the content
-    differs. Without a key, repeating an interrupted send completes it instead of sending a duplicate.
+    Retrying does not send a duplicate if the draft has an idempotency key, or if the previous try was
+    interrupted. The original filename is returned instead. Reusing a key with different content raises
+    `IdempotencyConflict`.
 
     Raises `Unavailable` after a disk error, in which case it is safe to send again. May also raise
     `PendingStuck`, `LedgerDamaged` or `MessageCollision`.
@@ -145,8 +146,9 @@ def _recipient_boxes(
 def recipient_of(record: Record, book: Book, contested: legacy_identities.Contested, catalog: str) -> Subject:
     """Return the agent that a message record is addressed to, matched by id.
 
-    Raises `LookupError` unless exactly one agent has the id, and `InvalidState` if the recipient is not an
-    agent. Raises `Unattributed` if the record predates ids and has a name that several agents shared.
+    Raises `LookupError` unless exactly one agent has the id, and `InvalidState` if the recipient is something
+    else, such as an external mailbox. Raises `Unattributed` if the record uses an old name that several
+    agents shared.
     """
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
     if party.id is None:
@@ -209,8 +211,8 @@ def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
 def _unused_filename(locked: Sender, boxes: Boxes) -> str:
     """Generate a filename that neither the sender nor the recipient has used.
 
-    Even if the clock was set back, the filename's timestamp is never earlier than the creation of the
-    sender's sent-message ledger.
+    The filename contains a timestamp. Even if the clock was set back, it is never earlier than the start of
+    the sender's history.
     """
     runtime = locked.catalog.runtime
     for _ in range(limits.MESSAGE_NAMES_MAX):
@@ -219,15 +221,16 @@ def _unused_filename(locked: Sender, boxes: Boxes) -> str:
         if locked.ledger.row(filename) is None and not boxes.has(filename):
             return filename
     raise Unavailable(
-        "the message was not sent, because no unused message filename was found: try again", definite=True
+        "the message was not sent, because every randomly generated filename was taken: try again",
+        definite=True,
     )
 
 
 def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> str | None:
     """If this message was already sent, return the original's filename. Otherwise return None.
 
-    If the message has an idempotency key, the original is looked up by that key. Without a key, the only
-    possible original is `recovered`: a send that was interrupted earlier and has just been completed.
+    A message with an idempotency key is looked up by that key. A message without one is compared only with
+    `recovered`, the message (if any) that was just resumed after a crash.
     """
     if record.idempotency_key is None:
         return recovered.filename if recovered and _same_operation(locked, recovered, record) else None
@@ -237,8 +240,9 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
     row = locked.ledger.row(receipt.filename)
     if row is None or ledger_documents.digest(row) != receipt.record_digest:
         raise LedgerDamaged(
-            f"an idempotency key file does not match its message: {receipt.filename}; restore the agent's "
-            "resources/sent directory from a backup"
+            "an idempotency key file does not match its message: "
+            f"{locked.ledger.sent.path}/keys/{receipt_name(record)}.json points to "
+            f"messages/{receipt.filename}.json, which is missing or modified"
         )
     if not _same_operation(locked, row, record):
         raise IdempotencyConflict(
@@ -250,8 +254,8 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
 def _same_operation(locked: Sender, earlier: Record, record: Record) -> bool:
     """Return True if two records have the same sender, recipient and content.
 
-    Agents are compared by id, so a retry still matches after an agent's address changes. The rendered text
-    contains addresses, so it is ignored too.
+    Agents are compared by id, so a retry still matches after an agent's address changes. The rendered text is
+    not compared, because it contains addresses.
     """
     return _operation(locked, earlier) == _operation(locked, record)
 

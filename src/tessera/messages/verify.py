@@ -1,4 +1,4 @@
-"""Ledger verification: the checks of a normal read, plus a consistency check of each sent message."""
+"""Check agents' records of sent messages for missing, modified or inconsistent files."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class Report(Struct, frozen=True):
 
 
 def verify(catalog: Catalog, subjects: Iterable[Subject]) -> Iterator[AgentReport]:
-    """Check each agent's record of sent messages for damage, and yield one report per agent."""
+    """Check the sent-message files of each agent in `subjects`, and yield one report per agent."""
     contested = catalog.contested()
     for subject in subjects:
         yield _report(catalog, subject, contested)
@@ -57,7 +57,7 @@ def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Con
 
 
 def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> None:
-    """Raise `LedgerDamaged` if a sent message's fields disagree with its filename, sender or rendered text.
+    """Raise `LedgerDamaged` if a sent message contradicts itself or was not sent by `owner`.
 
     A normal read checks only that the files are unmodified, so it would not notice such a mismatch.
     """
@@ -78,6 +78,6 @@ def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> N
     ]
     if wrong:
         raise LedgerDamaged(
-            f"the record of sent message {row.filename} has inconsistent fields: {', '.join(wrong)}; "
-            "restore the agent's resources/sent directory from a backup"
+            f"the record of sent message {row.filename} has inconsistent fields: {', '.join(wrong)} "
+            f"(in messages/{row.filename}.json)"
         )

@@ -18,7 +18,7 @@ class WakeRequest(Struct, frozen=True):
     Attributes:
         target_repo: The repository's name in `gita`, a command-line tool that manages git repositories.
         prompt: The text to deliver, up to 8 KiB of UTF-8.
-        lease_id: The orchestrator's id for this unit of work, used as the idempotency key.
+        lease_id: An id that the caller chooses for this request, used as the idempotency key.
         trigger_id: The id of the event that caused the prompt, stored as the correlation id.
         endpoint_id: The registered agent session to deliver to. Required if the repository has several.
         metadata: JSON to store with the prompt. `lease_id` and `trigger_id` are added to it, and the total is
@@ -43,7 +43,8 @@ class WakeReceipt(Struct, frozen=True):
             (delivered, no confirmation expected), `acknowledged` or `failed`.
         deduplicated: True if the request repeated an earlier one, so no new prompt was stored.
         rebound: True if this request reassigned the prompt from an ended session to a live one.
-        deferred_reason: For a repeated request, why the prompt is still waiting, such as `endpoint_detached`.
+        deferred_reason: If `deduplicated`, why the earlier prompt is still waiting, such as
+            `endpoint_detached`.
     """
 
     message_id: str

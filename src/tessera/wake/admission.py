@@ -98,9 +98,11 @@ def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
 def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
     """Queue a failed or stranded wake-up prompt for delivery again.
 
-    A prompt is stranded if it is still pending but its endpoint (registered agent session) has ended. Any
-    other prompt raises `InvalidState`. A failed prompt's attempt count is reset. If the endpoint has ended,
-    the prompt is reassigned to the requested endpoint, or else to the repository's only live endpoint.
+    A prompt is stranded if it is still pending but its agent session has ended. Raises `InvalidState` if the
+    prompt is neither failed nor stranded.
+
+    A failed prompt's attempt count is reset. If the session has ended, the prompt moves to the requested
+    session, or else to the repository's only live session.
     """
     row = message(tx, request.message_id)
     old: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
@@ -110,8 +112,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
         raise InvalidState(f"only a failed message can be retried; this one is {row.state}", state=row.state)
     if request.expect_total_attempts not in (None, row.total_attempts):
         raise InvalidState(
-            "the message was not retried, because its number of delivery attempts is not the expected "
-            "one: check it with `tessera wake show`",
+            "the message was not retried, because its number of delivery attempts differs from the "
+            "number in the request: check it with `tessera wake show`",
             state=row.state,
             total_attempts=row.total_attempts,
         )
@@ -121,8 +123,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
             endpoint = _choose_endpoint(tx, row.target_repo, request.endpoint_id)
     elif request.endpoint_id not in (None, row.endpoint_id):
         raise InvalidState(
-            "the message cannot move to another agent session while its current session is running: "
-            "retry without naming an endpoint",
+            "the message cannot be redirected, because the agent session that it was sent to is "
+            "still running: retry without naming another session",
             state=row.state,
         )
     after = row if endpoint is None else transitions.rebound(row, tx.now, endpoint)
@@ -182,7 +184,7 @@ def _why_unavailable(row: EndpointRow | None) -> str:
 
 
 def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str) -> dict[str, Any]:
-    """Handle a send that reuses an idempotency key.
+    """Handle a request to send a wake-up prompt whose idempotency key is already stored.
 
     Return the stored prompt if the content matches. Otherwise raise `IdempotencyConflict`.
 
@@ -211,8 +213,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
     if not transitions.may_rebind_from(old, tx.now, TTL_MS):
         if wants_move:
             raise Unavailable(
-                "cannot move this prompt to another agent session yet, because its session is "
-                "unreachable but may reconnect: try again later",
+                "cannot move this prompt to another agent session yet, because the original session "
+                "may still reconnect: try again later",
                 reason="endpoint_stale",
             )
         return response
@@ -244,9 +246,9 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 
 
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
-    """Return False if `named` is None or the id of an agent session that has ended.
+    """Return True if `named` is the id of an agent session that is not known to have ended.
 
-    Any other id gives True, even an unknown one. The caller checks later that the session exists.
+    An unknown id gives True, and None gives False.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

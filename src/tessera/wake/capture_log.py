@@ -38,7 +38,7 @@ class Capture:
         self.path = path
 
     def newest_first(self) -> Iterator[str]:
-        """Yield the ids of the prompts in the file, newest first, skipping unrecognized lines."""
+        """Yield the ids of the logged wake-up prompts, newest first, skipping unrecognized lines."""
         if not self.path.exists() or not self.path.stat().st_size:
             return
         with self.path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text:
@@ -64,7 +64,10 @@ class Capture:
                 file.truncate(start)
 
     def append(self, rows: list[MessageRow]) -> None:
-        """Append all of `rows` to the prompt log, or none on failure. Only its owner can read the log."""
+        """Append `rows` to the log of wake-up prompts. If writing fails, nothing is appended.
+
+        The file is readable only by its owner.
+        """
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
         descriptor = os.open(self.path, flags, 0o600)
         try:
@@ -126,8 +129,8 @@ def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]
     The request's idempotency key is the original prompt's id, or a digest of the content if the line has no
     id.
 
-    Resent prompts are logged too. If prompt A was resent as prompt B, replaying B's line still uses A's id as
-    the key. This function tracks such chains in `originals`, which maps B's id to A's id.
+    Resent prompts are logged too, and must keep the key of the very first prompt. For that purpose, this
+    function updates `originals`, which maps each resent prompt's id to the first prompt's id.
 
     Raises `KeyError` or `TypeError` if the line does not describe a prompt.
     """

@@ -125,7 +125,10 @@ class Daemon:
                     await work_pending.wait()
 
     async def watch(self) -> None:
-        """Periodically check that the socket is still in place, and collect acknowledgement files."""
+        """Periodically check that the socket still exists, and read agents' receipts for prompts.
+
+        An agent can acknowledge a wake-up prompt by leaving a file for the service.
+        """
         while True:
             await asyncio.sleep(WATCH_SECONDS)
             if self._listener.replaced():

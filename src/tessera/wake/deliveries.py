@@ -1,7 +1,7 @@
-"""Store operations that advance a wake-up prompt's delivery: claim, report, sweep, acknowledge.
+"""Store operations that start, finish, time out and acknowledge wake-up prompt deliveries.
 
-Each runs in one transaction. The claim commits before anything is written to the agent's session and the
-outcome commits afterwards, so a crash in between appears as an expired lease.
+Each runs in one transaction. A delivery is leased before anything is written to the agent's session, and its
+result is stored afterwards. A crash in between therefore appears as an expired lease.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tessera.wake.store import Transaction
 class Delivery(msgspec.Struct, frozen=True):
     """One attempt to deliver a wake-up prompt. Its lease keeps other attempts from running.
 
-    The `*_before` flags record the progress of previous attempts on the same agent session.
+    Fields such as `written_before` say how far earlier attempts got with the same agent session.
     """
 
     message: MessageRow
@@ -112,7 +112,7 @@ def claim(tx: Transaction, message_id: str) -> Delivery | None:
 def _was_cut_off(attempt: AttemptRow) -> bool:
     """Return True if the service stopped in the middle of delivering a wake-up prompt.
 
-    In that case, only the agent session's transcript shows whether the prompt arrived.
+    Such a prompt may or may not have reached the agent.
     """
     return attempt.phase == "typing" and attempt.outcome == "lease_expired"
 
@@ -189,7 +189,10 @@ def _fail(tx: Transaction, row: MessageRow, outcome: str, reason: str) -> Messag
 
 
 def sweep(tx: Transaction) -> int:
-    """Fail the deliveries that timed out or were not acknowledged in time. Return how many."""
+    """Fail the wake-up prompt deliveries that are overdue, and return how many there were.
+
+    A delivery is overdue if its lease expired, or if the agent did not acknowledge the prompt in time.
+    """
     expired = tx.all("leases_over", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
     unacknowledged = tx.all("unanswered", now=tx.now, limit=EXPIRED_PER_SWEEP_MAX)
     if expired or unacknowledged:
@@ -244,8 +247,9 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
 def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
     """Record an agent's activity as reported by its hook, and mark its prompts as acknowledged.
 
-    The hook reports every wake-up prompt id in the agent's input, which may quote a prompt meant for another
-    agent. So only prompts addressed to this session or its predecessor are acknowledged.
+    The hook reports every wake-up prompt id in the agent's input. That input may quote another agent's
+    prompt. A prompt is therefore acknowledged only if it was sent to this session, or to the session that
+    this one replaced.
     """
     endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [

@@ -50,10 +50,11 @@ Run = Callable[..., Awaitable[Any]]
 
 
 class WriterGate:
-    """Records a delivery attempt's progress, and tells the code that types the prompt when to stop.
+    """Tracks one attempt to type a wake-up prompt into an agent's session.
 
-    Stop if `typing` or `typed` returns False, because this attempt no longer holds the prompt. Also stop if
-    `late` returns True, because the attempt has timed out.
+    The typing code calls `typing` before it writes and `typed` afterwards. It must stop if either returns
+    False, which means that the attempt has lost its lease. It must also stop if `late` returns True, which
+    means that time has run out.
     """
 
     def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
@@ -119,7 +120,7 @@ class Dispatcher:
             await asyncio.gather(*self._writers.values())
 
     async def soon(self) -> float:
-        """Return the number of seconds to wait before calling `step` again.
+        """Return the number of seconds to wait before looking for prompts to deliver again.
 
         The wait is never longer than `SWEEP_US`, the interval between checks for expired deadlines.
         """
@@ -151,17 +152,20 @@ class Dispatcher:
                 await self._run(deliveries.acknowledge, ack)
 
     def record_hook_event(self, endpoint_id: str, hook_event: str) -> None:
-        """Note whether an agent is waiting for the user's permission, and poll its session again soon."""
+        """Record whether a session's latest hook event is a permission request to the user.
+
+        The session is then polled again soon.
+        """
         self._blocked.pop(endpoint_id, None)
         if hook_event == "permission":
             self._blocked[endpoint_id] = self._runtime.elapsed_us()
         self.forget(endpoint_id)
 
     def _was_just_blocked(self, row: EndpointRow) -> bool:
-        """Return True if a hook recently reported that the agent is asking its user a question.
+        """Return True if the agent in session `row` has just asked its user for permission.
 
-        No hook fires when the user dismisses the question, so the report expires quickly. After that, the
-        service looks for an open question on the terminal's screen.
+        The agent's hook reports the question, but not its dismissal, so a report is trusted only briefly.
+        Later, the service looks for the question on the terminal's screen instead.
         """
         at = self._blocked.get(row.endpoint_id)
         typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None

@@ -41,7 +41,7 @@ class Finding:
 
 
 def examine(client: Client, runtime: Runtime) -> list[Finding]:
-    """Run all checks and return the findings in the order they should be fixed."""
+    """Diagnose the wake service's setup, and return the findings in the order to fix them."""
     return [*_service(client), *_sessions(client, runtime), *_codex(), *_registry(), _tmux()]
 
 
@@ -70,7 +70,7 @@ def _service(client: Client) -> Iterator[Finding]:
 
 
 def _sessions(client: Client, runtime: Runtime) -> Iterator[Finding]:
-    """Check each agent session that the service has discovered."""
+    """Report whether each discovered agent session can receive wake-up prompts."""
     try:
         for session in client.call("sessions")["sessions"]:
             yield _session(client, session, runtime.now_us() // 1_000)

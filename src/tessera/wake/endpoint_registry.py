@@ -21,8 +21,8 @@ from tessera.wake.store import Transaction
 def register(tx: Transaction, request: Register) -> dict[str, Any]:
     """Register an agent session as an endpoint, so that it can receive wake-up prompts.
 
-    A stale endpoint with the same name is replaced. A live endpoint with that name is replaced only if
-    `request.replace` is set.
+    If an endpoint with the same name exists but is unreachable (`stale`), it is replaced. A reachable one is
+    replaced only if `request.replace` is set.
     """
     target = json_text(request.target)
     if len(target.encode()) > TARGET_BYTES_MAX:
@@ -75,7 +75,7 @@ def add(tx: Transaction, row: EndpointRow) -> None:
 
 
 def change(tx: Transaction, before: EndpointRow, state: str, reason: str | None) -> EndpointRow:
-    """Store an endpoint's new state and record the change in the event log."""
+    """Store a registered agent session's new state and record the change in the event log."""
     (event,) = states.ENDPOINT[before.state, state]
     away = None if state == states.LIVE else before.away_since or tx.now
     after = replace(
@@ -105,8 +105,8 @@ def resumed(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
 def heartbeat(tx: Transaction, request: Heartbeat) -> dict[str, Any]:
     """Record a heartbeat from a registered agent session, and return its state, such as `live`.
 
-    Only the last-seen time and activity are updated. A heartbeat does not make a `stale` session `live`: the
-    service must reach the session itself.
+    Only the last-seen time and activity are updated. A `stale` (unreachable) session stays stale until the
+    service manages to contact it.
     """
     row = _authenticate(tx, request.endpoint_id, request.resume_token)
     tx.save(
@@ -130,7 +130,8 @@ def detach(tx: Transaction, request: Detach) -> dict[str, Any]:
 def all_stale(tx: Transaction) -> None:
     """Mark the sessions started by `tessera wake run` as `stale` (unreachable) at service start-up.
 
-    Each session becomes live again when its `wake run` process reconnects.
+    Their connections ended when the service stopped. Each session becomes live again when its `wake run`
+    process reconnects.
     """
     for row in [row for row in tx.all("open_endpoints") if row.kind == "pty" and row.state == states.LIVE]:
         change(tx, row, states.STALE, "service_restarted")
@@ -139,8 +140,9 @@ def all_stale(tx: Transaction) -> None:
 def serving(tx: Transaction, repo: str, named: str | None = None) -> list[EndpointRow]:
     """Return the live endpoints (agent sessions) that can receive wake-up prompts for `repo`.
 
-    Sessions that the user registered take precedence: discovered sessions are returned only if no registered
-    one is live. If `named` is set, all live sessions are returned, and the caller picks the named one.
+    Sessions that the user registered are preferred. Sessions that the service found automatically are
+    returned only if there are no others. If the caller asks for a specific session (`named`), this preference
+    is skipped and both kinds are returned.
     """
     live = [row for row in tx.all("open_endpoints") if row.state == states.LIVE and repo in row.repo_names]
     registered = [row for row in live if row.kind != states.FOUND_KIND]
@@ -150,8 +152,8 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
 def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:
     """List the endpoints (registered agent sessions) that match the request's filters.
 
-    With both `live` and `repo`, automatically discovered sessions are omitted if the repository has a live
-    session that the user registered.
+    A request for one repository's live sessions lists only those that would receive its prompts. Sessions
+    that the user registered then hide those that were found automatically.
     """
     if request.live and request.repo is not None and request.endpoint_id is None:
         return {"endpoints": [_to_json(tx, row) for row in serving(tx, request.repo)]}

@@ -81,7 +81,7 @@ class InvalidRequest(WakeError):
 
 
 class BodyTooLarge(WakeError):
-    """The body is larger than 8 KiB."""
+    """The wake-up prompt's text is larger than 8 KiB."""
 
     code, status = "body_too_large", 413
 
@@ -117,7 +117,7 @@ class ShuttingDown(WakeError):
 
 
 class UnknownRepo(WakeError):
-    """The repository is not registered with the `gita` tool. Add it with `gita add PATH`."""
+    """The repository is unknown to `gita`, a multi-repository tool. Add it with `gita add PATH`."""
 
     code, status = "unknown_repo", 404
 
@@ -129,7 +129,7 @@ class AmbiguousRepo(WakeError):
 
 
 class Unavailable(WakeError):
-    """This repository has no live agent session; no message was created.
+    """This repository has no live agent session; the prompt was not stored.
 
     The code is `unavailable`. Retry once an agent is running in the repository.
     """

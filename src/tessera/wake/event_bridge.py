@@ -154,7 +154,7 @@ class Bridge:
         self._logged: set[str] = set()  # Keys of the wakes whose error was already logged.
 
     def begin(self, *, at_start: bool) -> None:
-        """Choose where to start reading the event log, unless an earlier run saved a position.
+        """Choose where to start reading the event log, unless a position is already saved.
 
         Reading starts at the first event if `at_start` is set, and otherwise after the latest event.
         """

@@ -159,8 +159,8 @@ def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:
 
     Raises `_Torn` if the file looks partly written: it is not valid text or CSV, or its end is missing.
 
-    Set `young` if the file was just written, to require a final newline. Otherwise a missing newline is
-    accepted if the last row has as many columns as the first.
+    Set `young` if the file changed very recently. Its writer may not have finished, so a final newline is
+    then required. Otherwise it is enough that the last row has as many columns as the first.
     """
     if len(content) > REGISTRY_BYTES_MAX or (young and not content.endswith(b"\n")):
         raise _Torn

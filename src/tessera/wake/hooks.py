@@ -29,9 +29,9 @@ EVENTS: Final = {
 def report_hook(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> list[str]:
-    """Report an agent's hook event, such as a submitted prompt, to the wake service.
+    """Report an agent's hook event, such as submitted input, to the wake service.
 
-    If the submitted text contains wake-up prompts, the service marks them as acknowledged. Return their ids.
+    If the input contains wake-up prompts, the service marks them as acknowledged. Return their ids.
     """
     event = EVENTS.get(str(payload.get("hook_event_name")))
     if event is None:

@@ -24,7 +24,10 @@ def settings_path(harness: str, environ: Mapping[str, str]) -> Path:
 
 
 def command(harness: str) -> str:
-    """Return the hook command, using an absolute path because the agent's PATH may differ."""
+    """Return the command that an agent program runs to report its events to the wake service.
+
+    The path is absolute, because the agent's PATH may differ.
+    """
     return f"{shlex.quote(program())} {_MARKER}{harness}"
 
 

@@ -1,6 +1,7 @@
 """Decides when `tessera wake run` may type a wake-up prompt without disturbing the user's typing.
 
-This module performs no I/O. It takes bytes and timestamps, and returns the bytes to write and the outcomes.
+This module performs no I/O. The caller passes in keystrokes and the time, and gets back the bytes to send to
+the agent and the result of each delivery.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class Keyboard:
 
     Args:
         display: An emulation of the terminal's screen.
-        front: Checks the foreground processes. Returns a reason not to type, or None.
+        front: Returns a reason not to type into the terminal's foreground process, or None.
         discipline: Returns the terminal's mode.
         behind: Returns True if `display` lags behind the agent's output.
     """
@@ -83,7 +84,7 @@ class Keyboard:
         self._written: dict[str, str] = {}  # Recently submitted wakes -> their last text.
 
     def keys(self, data: bytes, now_us: int) -> bytes:
-        """Process the user's input and return the bytes to forward to the application now."""
+        """Process the user's keystrokes, and return those that can go to the agent without delay."""
         if _UNTYPED.fullmatch(data):
             return data
         self._last_key_us = now_us

@@ -34,8 +34,8 @@ def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any
 def deferred_reason(tx: Transaction, row: MessageRow) -> str | None:
     """Return a short reason why a wake-up prompt is waiting for delivery, or None.
 
-    This is normally the stored reason. If the prompt is pending and its agent session has ended, the code
-    gives the session's state instead, such as `endpoint_detached`.
+    This is normally the stored reason. If the prompt is pending and its agent session has ended, the result
+    names the session's state instead, such as `endpoint_detached`.
     """
     if row.state == states.PENDING:
         endpoint: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)

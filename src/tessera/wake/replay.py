@@ -78,8 +78,8 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
 def _dry_run(client: Client, fields: dict[str, Any]) -> dict[str, Any]:
     """Ask the service what would happen if a wake-up prompt were sent. Nothing is stored.
 
-    An older service would ignore `dry_run` and really send the prompt. The request therefore lists dry runs
-    as a required capability, which makes such a service reject it.
+    An older service would ignore `dry_run` and really send the prompt. The request therefore sets `require`,
+    which makes such a service reject it.
     """
     try:
         return client.call("send", **fields, dry_run=True, require=[DRY_RUN])

@@ -79,10 +79,10 @@ class Service:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work, *args)
 
     async def start(self) -> None:
-        """Prepare to handle requests.
+        """Prepare the wake service to handle requests after a start or restart.
 
-        Mark the sessions of `tessera wake run` as unreachable until they reconnect, and delete old events.
-        Bring `capture.jsonl`, the log of accepted wake-up prompts, up to date with the database.
+        This marks `tessera wake run` sessions as unreachable until they reconnect. It also deletes old events
+        and adds any missing prompts to the log file `capture.jsonl`.
         """
         self._instance = await self.run(lambda tx: str(tx.one("instance").value))
         await self.run(endpoint_registry.all_stale)
@@ -238,7 +238,7 @@ class Service:
         return response
 
     def _catch_up(self) -> None:
-        """Append to the replay log, `capture.jsonl`, the stored wake-up prompts that it lacks.
+        """Copy any wake-up prompts that are missing from `capture.jsonl` there from the database.
 
         A write error does not block delivery. It is logged, and the next send tries again.
         """

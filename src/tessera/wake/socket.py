@@ -90,7 +90,7 @@ def _bind(directory: Path) -> Listener:
 
 
 def peer_check() -> str:
-    """Return the name of the mechanism that authenticates clients on this platform."""
+    """Return the name of this platform's way to check which user connected to a Unix socket."""
     if hasattr(socket, "SO_PEERCRED"):
         return "so_peercred"
     return "local_peercred" if sys.platform == "darwin" else "directory"

@@ -1,7 +1,8 @@
-"""The wake service's message store, a SQLite database that syncs every commit before responding.
+"""The SQLite database in which the wake service stores wake-up prompts.
 
-An operation receives a transaction and must do all its reads before its first write. The daemon runs
-operations on a single thread and connection, and a lock on the run directory keeps out a second daemon.
+Every commit is synced before the service responds. An operation receives a transaction and must do all its
+reads before its first write. Operations run on a single thread and connection, and a file lock keeps out a
+second instance of the service.
 """
 
 from __future__ import annotations

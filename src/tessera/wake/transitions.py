@@ -18,10 +18,10 @@ def retry_delay_ms(attempts: int) -> int:
 
 
 def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Record why a wake-up prompt's delivery has to wait, without counting an attempt.
+    """Record why a wake-up prompt's delivery has to wait, and since when.
 
-    A long delay normally counts as a failed attempt. Delays caused by the user, or by an agent that is still
-    working, never do.
+    The start time is used later to time out long waits. It is not set when waiting for the user or for a busy
+    agent, because those waits have no limit.
     """
     since = None if reason in states.HUMAN else row.deferred_since or now
     if (row.deferred_reason, row.deferred_since) == (reason, since):

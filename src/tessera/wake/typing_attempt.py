@@ -98,7 +98,10 @@ class TypingAttempt:
         return POLL_US // 10 if is_fresh else POLL_US
 
     def refused(self, reason: str) -> Result:
-        """Give up on typing a prompt. Return `staged` if it was already pasted, else `not_ready`."""
+        """Give up on entering a prompt into the terminal, and return the attempt's result.
+
+        The result is `staged` if the text was already pasted, and `not_ready` if nothing was written.
+        """
         return Result(states.NOT_READY if self._pasted_us is None else states.STAGED, reason)
 
     def done(self, step: Action, now_us: int) -> None:

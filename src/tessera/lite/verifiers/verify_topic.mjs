@@ -152,7 +152,7 @@ const contest = (claim) => `${claim.task} ${claim.fencing_token}`;
 function compare(claim, found, won, secret) {
   const [name, proof] = [`claim ${claim.claim_id}`, claim.proof];
   if (proof === null) {
-    if (["claimed", "missed"].includes(claim.state)) throw new Failed(`${name}: is recorded as ${claim.state}, but has no proof (position in the log)`);
+    if (["claimed", "missed"].includes(claim.state)) throw new Failed(`${name}: the claim is recorded as ${claim.state}, but has no log position`);
     return;
   }
   const number = proof.sequence_number;
@@ -173,7 +173,7 @@ function compare(claim, found, won, secret) {
   }
   const wins = won.get(contest(logged))?.claim.claim_id === claim.claim_id;
   if (wins !== (claim.state === "claimed") && claim.state !== "void") {
-    throw new Failed(`${name}: is recorded as ${claim.state}, but the log shows that it ${wins ? "won" : "lost"}`);
+    throw new Failed(`${name}: the claim is recorded as ${claim.state}, but the log shows that it ${wins ? "won" : "lost"}`);
   }
   for (const [field, named] of secret === null ? [] : Object.entries(NAMED)) {
     const content = `lite_claim_v1\0${field.split("_")[0]}\0${claim[named]}`;
@@ -186,7 +186,7 @@ function compare(claim, found, won, secret) {
 // Return the number of the row that has a saved running hash.
 function findHash(found, saved) {
   if (!/^[A-Za-z0-9+/]{64}$/.test(saved)) {
-    throw new Unreadable("--last-hash: a running hash is 64 characters of base64");
+    throw new Unreadable("--last-hash: expected 64 characters of base64, as printed after 'last running hash'");
   }
   const at = found.findIndex(({ row }) => row.running_hash === saved);
   if (at >= 0) return at + 1;
@@ -282,7 +282,7 @@ function main() {
   const listed = values.claims !== undefined ? documents(values.claims, "claims") : [];
   const ours = listed.filter((claim) => claim.topic_id === found[0].row.topic_id);
   if (listed.length > 0 && ours.length === 0) {
-    throw new Unreadable(`${values.claims}: none of its claims belongs to this topic`);
+    throw new Unreadable(`${values.claims}: none of its claims belongs to this topic: export both files for the same role`);
   }
   const claims = new Map(ours.map((claim) => [claim.claim_id, claim]));
   const secret = values.secret !== undefined ? secretIn(values.secret) : null;

@@ -87,7 +87,7 @@ def entity(text: str) -> list[int]:
 
 
 def nanoseconds(stamp: str) -> int:
-    """Parse a consensus time (seconds, a dot, nine digits) into nanoseconds."""
+    """Parse a timestamp such as `1700000000.000000042` into nanoseconds."""
     if not re.fullmatch(r"[0-9]+\.[0-9]{9}", stamp, re.ASCII):
         raise ValueError(stamp)
     return int(stamp.replace(".", ""))
@@ -171,14 +171,14 @@ def claim_of(row: Row, message: bytes) -> Row | None:
 
 
 def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
-    """Check a claim from the `--claims` file against the topic's messages.
+    """Check a claim from the `--claims` file against the exported log.
 
     Raises `Failed` if they disagree.
     """
     name, proof = f"claim {claim['claim_id']}", claim["proof"]
     if proof is None:
         if claim["state"] in ("claimed", "missed"):
-            raise Failed(f"{name}: is recorded as {claim['state']}, but has no proof (position in the log)")
+            raise Failed(f"{name}: the claim is recorded as {claim['state']}, but has no log position")
         return
     number = proof["sequence_number"]
     if type(number) is not int or not 1 <= number <= len(found):
@@ -198,7 +198,8 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
     wins = best is not None and best[1]["claim_id"] == claim["claim_id"]
     if wins != (claim["state"] == "claimed") and claim["state"] != "void":
         raise Failed(
-            f"{name}: is recorded as {claim['state']}, but the log shows that it {'won' if wins else 'lost'}"
+            f"{name}: the claim is recorded as {claim['state']}, but the log shows that it "
+            f"{'won' if wins else 'lost'}"
         )
     for field, named in NAMED.items():
         content = f"lite_claim_v1\0{field.split('_')[0]}\0{claim[named]}".encode()
@@ -251,7 +252,9 @@ def secret_in(path: str) -> bytes:
 def find_hash(found: Found, saved: str) -> int:
     """Return the sequence number of the log entry that has the hash `saved` (from `--last-hash`)."""
     if not re.fullmatch("[A-Za-z0-9+/]{64}", saved, re.ASCII):
-        raise Unreadable("--last-hash: a running hash is 64 characters of base64")
+        raise Unreadable(
+            "--last-hash: expected 64 characters of base64, as printed after 'last running hash'"
+        )
     for row, _ in found:
         if row["running_hash"] == saved:
             return int(row["sequence_number"])
@@ -261,7 +264,7 @@ def find_hash(found: Found, saved: str) -> int:
 
 
 def main(args: argparse.Namespace) -> Iterator[str]:
-    """Run the requested checks and yield the lines of the report."""
+    """Verify the exported log that `args` names, and yield the lines of the report."""
     found = checked(documents(args.rows, "messages"))
     yield f"{len(found)} rows, hash chain intact"
     yield f"last running hash {found[-1][0]['running_hash']}"
@@ -278,7 +281,9 @@ def main(args: argparse.Namespace) -> Iterator[str]:
     listed = documents(args.claims, "claims") if args.claims is not None else []
     claims = {item["claim_id"]: item for item in listed if item["topic_id"] == found[0][0]["topic_id"]}
     if listed and not claims:
-        raise Unreadable(f"{args.claims}: none of its claims belongs to this topic")
+        raise Unreadable(
+            f"{args.claims}: none of its claims belongs to this topic: export both files for the same role"
+        )
     secret = secret_in(args.secret) if args.secret is not None else None
     for claim in claims.values():
         compare(claim, found, won, secret)

@@ -32,7 +32,7 @@ class FileEndpoint:
         self._path = Path(msgspec.json.decode(row.target, type=FileTarget).path)
 
     async def identify(self) -> Liveness:
-        """Report the endpoint as live while the file or its parent directory exists."""
+        """Check that the file that receives wake-up prompts exists, or at least its directory."""
         try:
             status = self._path.lstat()
         except FileNotFoundError:

@@ -65,7 +65,7 @@ class HookEndpoint:
         return None
 
     async def write(self, delivery: Delivery, gate: Gate) -> Result:
-        """Run the session's registered delivery command with a prompt. Exit code 0 means delivered.
+        """Pass a wake-up prompt to the user's delivery command. Exit code 0 means delivered.
 
         If the command accepted the prompt in an earlier attempt, it is not run again, and this attempt
         succeeds.

@@ -34,7 +34,7 @@ class Gate(Protocol):
     async def typed(self) -> bool:
         """Call just after writing a prompt to the agent's session, to record that the text is there.
 
-        If this returns False, the delivery attempt is no longer current. Do not press Enter.
+        If this returns False, the attempt has lost its lease on the prompt. Do not press Enter.
         """
 
     def late(self) -> bool:

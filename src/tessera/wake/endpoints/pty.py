@@ -64,7 +64,7 @@ class PtyEndpoint:
         self._wrappers = wrappers
 
     async def identify(self) -> Liveness:
-        """Report the endpoint as live while its `wake run` process is connected."""
+        """Check that the agent's session is alive, meaning that its `wake run` process is connected."""
         return ALIVE if self._endpoint_id in self._wrappers else Liveness(states.STALE, "not_connected")
 
     async def ready(self, message: MessageRow) -> str | None:

@@ -23,7 +23,7 @@ from tessera.wake.states import Result
 class SessionEndpoint:
     """Delivers wake-up prompts through an agent program's own API instead of its terminal.
 
-    The agent's session may have been found automatically, or may run in a terminal that the user registered.
+    This also applies to an agent that runs in a registered terminal, because the API is preferred to typing.
     """
 
     def __init__(self, row: EndpointRow, session: Session | None, sessions: LiveSessions) -> None:
@@ -32,8 +32,8 @@ class SessionEndpoint:
     async def identify(self) -> Liveness:
         """Check whether the agent's session still exists.
 
-        The result is `live` if the session was among the running agents when they were last listed. Otherwise
-        it is `stale` while the agent's process is running, and `gone` once that process has exited.
+        The result is `live` if the latest scan found the session. If not, the result is `gone` if the agent's
+        process has exited, and otherwise `stale` (unreachable for now).
         """
         if self._session is not None:
             return ALIVE

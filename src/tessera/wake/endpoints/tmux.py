@@ -4,8 +4,8 @@ A prompt's text and the Enter key are sent as two separate pastes. Enter is sent
 nothing but that text in the agent's input box.
 
 Pane ids restart with each tmux server. A pane is therefore identified by its id and PID, together with the
-server's socket, PID and start time. Pasting into a dead pane crashes tmux 3.3a, so the check and the paste
-are sent as one tmux command, and the pane cannot die in between.
+server's socket, PID and start time. Pasting into a dead pane crashes tmux 3.3a, so a single tmux command both
+checks that the pane is alive and pastes.
 
 `send-keys` is never used, because copy mode intercepts the keys and synchronized panes all receive them.
 """
@@ -150,8 +150,8 @@ class TmuxEndpoint:
     async def identify(self) -> Liveness:
         """Check that the registered tmux pane still exists and has not been replaced.
 
-        The result is `stale` while a shell is in the pane's foreground, unless `allow_shell` is set. A shell
-        would execute pasted text as a command.
+        A pane with a shell in the foreground is reported as unavailable (`stale`), because the shell would
+        execute pasted text. `allow_shell` turns this check off.
         """
         try:
             seen = await self._capture()
@@ -185,8 +185,8 @@ class TmuxEndpoint:
         """Paste a wake-up prompt into the agent's input box, press Enter and confirm the submission.
 
         A retry first checks what earlier attempts left behind. If the prompt is still in the input box, only
-        Enter is pressed. If the prompt may already have been submitted, it is typed again and labelled as a
-        repeat.
+        Enter is pressed. If it is unclear whether the prompt was submitted, it is typed again so that it is
+        not lost, and labelled as a repeat.
         """
         typing = False
         allowed: Action | None = None

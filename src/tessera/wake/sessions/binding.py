@@ -38,9 +38,8 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     that terminal's endpoint. Any other session gets a separate endpoint if it accepts messages, runs in a
     known repository and was not detached by the user.
 
-    Each call also moves unfinished prompts from a session's earlier endpoints to its current one. The first
-    call may miss some: a prompt cannot move during a delivery attempt, and `claude --continue` reports a
-    temporary session id at first.
+    Unfinished prompts move from a session's earlier endpoints to its current one. A prompt that cannot move
+    yet, for example during a delivery attempt, is moved by a later call.
     """
     # Of several sessions in one terminal, the outermost comes first.
     found = sorted(found, key=lambda entry: len(entry.ancestry))
@@ -87,9 +86,10 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
 
 
 def _terminal(found: Found, attached: list[EndpointRow]) -> EndpointRow | None:
-    """Return the registration (endpoint) of the terminal that an agent session runs in, or None.
+    """Return the registered terminal in `attached` that an agent session runs in, or None.
 
-    Match by process id first, from the session's process up through its ancestors. Then match by name.
+    A terminal matches if its process is the session's process or an ancestor of it. Failing that, a terminal
+    with the same name as the session matches.
     """
     by_process = {_process_of(row): row for row in attached}
     nearest = next((by_process[pid] for pid in found.ancestry if pid in by_process), None)
@@ -106,9 +106,8 @@ def _process_of(row: EndpointRow) -> int | None:
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
     """Return True if prompts for `terminal` may be sent through the agent program's own API.
 
-    That is preferred to typing into a tmux pane or pty. It is also allowed if Tessera's Codex hook made the
-    registration, which then has the session's name. If the user registered a delivery command or file, that
-    choice is respected.
+    This is allowed for tmux panes and ptys, and for sessions that Tessera's Codex hook registered. It is not
+    allowed if the user chose delivery by command or file.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
@@ -166,7 +165,7 @@ def _step(
 
 
 def _write(tx: Transaction, step: _Step) -> None:
-    """Save the planned changes to one agent session's registration (endpoint).
+    """Save the changes that `step` describes for one agent session's registration.
 
     Earlier registrations are marked as replaced, and the prompts in `step.moving` move to the current one.
     """

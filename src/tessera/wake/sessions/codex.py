@@ -54,7 +54,8 @@ def find(homes: Iterable[Path]) -> list[Session]:
 def _of_home(home: Path, terminals: list[psutil.Process]) -> Iterable[Session]:
     """Return the latest conversation of each Codex process that uses the config directory `home`.
 
-    A process can have several, because the previous conversation stays open for a minute after `/new`.
+    A process can have several open conversations, because the previous one stays open for a minute after
+    `/new`.
     """
     served = list(_served(home, terminals))
     pids = {session.pid for session in served}
@@ -101,10 +102,10 @@ def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session
 
 
 def _terminal(port: int | None, thread: Thread, terminals: Iterable[psutil.Process]) -> psutil.Process | None:
-    """Return the terminal process that shows a conversation, or None.
+    """Return the Codex terminal UI process that shows a conversation, or None.
 
-    Codex may report a `port` for the conversation. If it does, pick the terminal that listens on that port.
-    Otherwise, pick any terminal that runs in the conversation's directory.
+    If Codex reported a `port` for the conversation, pick the process that listens on it. Otherwise, pick any
+    that runs in the conversation's directory.
     """
     if port is not None:
         return running_programs.listener(port, terminals)
@@ -185,8 +186,8 @@ def _queue(session: Session, text: str) -> Result:
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
     """Return the wake-up prompt ids in `message_ids` that appear in the session's transcript.
 
-    As a side effect, this may resume Codex's message queue, which Codex pauses after an interruption. That
-    happens if a prompt in `message_ids` is stuck in the queue.
+    Codex pauses its message queue after an interruption. If one of these prompts is stuck in the paused
+    queue, this function also tries to resume the queue.
     """
     wanted = set(message_ids)
     found = await asyncio.to_thread(_delivered, session, wanted)
@@ -216,8 +217,8 @@ async def _release_held(session: Session, message_ids: set[str]) -> None:
 def _held(session: Session, message_ids: set[str]) -> str | None:
     """Return Codex's id for a wake-up prompt that is stuck in Codex's message queue, or None.
 
-    An idle conversation with queued messages means that Codex has paused the queue. Return the first queued
-    message only if it is in `message_ids` and the user has no messages of their own in the queue.
+    Only the first message in the paused queue is considered, and it must be one of `message_ids`. Return None
+    if the user's own messages are also waiting.
     """
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":

@@ -1,4 +1,4 @@
-"""Hook-based registration of sessions for older Codex releases.
+"""Register sessions of older Codex releases with the wake service, which sends them prompts.
 
 Codex 0.177 lists its open conversations, so the wake service finds them by itself. Earlier releases do not,
 so a hook registers each session when it starts.
@@ -30,10 +30,10 @@ _TERMINAL_VARIABLES: Final = frozenset({"TMUX", "TMUX_PANE", ENDPOINT_VARIABLE})
 
 
 def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the hook's environment. If the Codex server ran the hook, omit the variables about a terminal.
+    """Return `environ`, without any variables that may describe the wrong terminal.
 
-    One Codex server serves several terminals. Its hooks inherit the environment of whichever terminal started
-    the server, so those variables may describe the wrong terminal.
+    One Codex server serves several terminals, and its hooks inherit the environment of the terminal that
+    started it. Terminal variables are therefore removed if that server started this process.
     """
     agent = _agent()
     if agent is None or _SERVER not in running_programs.words(agent):
@@ -46,8 +46,8 @@ def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 
     `codex queue` will run with the session's executable, configuration directory and PATH.
 
-    Some sessions are skipped, and None is returned: `codex exec` runs, sessions outside any known repository,
-    and sessions in the Codex server, which the wake service finds by itself.
+    Return None without registering if the session was started by `codex exec` or is outside all known
+    repositories. Sessions that the wake service can find by itself are skipped too.
     """
     session, folder = payload.get("session_id"), payload.get("cwd")
     if not isinstance(session, str) or not isinstance(folder, str):

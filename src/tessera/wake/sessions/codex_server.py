@@ -101,7 +101,7 @@ class _Read(msgspec.Struct, frozen=True):
 
 
 def socket_path(home: Path) -> Path:
-    """Return the server's socket path for a configuration directory."""
+    """Return the path of the Codex server's socket, given Codex's config directory `home`."""
     return home / "app-server-control" / "app-server-control.sock"
 
 
@@ -113,7 +113,10 @@ class Server:
         self._ids = count(1)
 
     def threads(self) -> Iterator[Thread]:
-        """Yield the loaded conversations. Each stays loaded for a minute after its terminal exits."""
+        """Yield the conversations that the Codex server has open.
+
+        A conversation stays open for a minute after its terminal exits.
+        """
         for thread_id in self._list("thread/loaded/list", list[str]):
             try:
                 yield self.thread(thread_id)
@@ -125,9 +128,9 @@ class Server:
         return _convert(self._call("thread/read", threadId=thread_id, includeTurns=False), _Read).thread
 
     def terminal_port(self, thread_id: str) -> int | None:
-        """Return the port of the Codex terminal that shows a conversation, or None if Codex reports none.
+        """Return the TCP port that identifies the Codex process showing a conversation, or None.
 
-        Each terminal runs an MCP server on its own port, so the port identifies the terminal's process.
+        Each Codex terminal UI runs an MCP server on its own port.
         """
         try:
             value = self._list(

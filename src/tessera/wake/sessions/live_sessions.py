@@ -1,8 +1,8 @@
 """Find the running agent sessions that can receive wake-up prompts.
 
-Sessions need no registration. They are found through the agent programs' configuration directories, and
-matched to a repository by their working directory. If the user registered a session's terminal, the session
-shares that registration.
+Sessions are found automatically through the agent programs' configuration directories, and matched to a
+repository by their working directory. A session that runs in a terminal that the user registered is not
+registered a second time.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ def homes_of(name: str, program: Program, environ: Mapping[str, str]) -> set[Pat
 class LiveSessions:
     """Finds and tracks the running agent sessions of the current user.
 
-    The constructor takes two callables that run on the wake database's thread: `run` for transactions, and
-    `run_blocking` for any other function.
+    `run` executes a transaction on the wake service's database. `run_blocking` executes any other function on
+    the same thread.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class LiveSessions:
     def add_home(self, program: str, home: Path) -> None:
         """Also search the agent configuration directory `home` for sessions from now on.
 
-        This is how sessions with a non-default directory are found, once their hooks report it.
+        Call this when an agent reports that it uses a non-default directory.
         """
         homes = self._reported_homes.get(program)
         if homes is not None and home not in homes:
@@ -75,7 +75,7 @@ class LiveSessions:
             self._scanned_us = None
 
     async def scan(self, age_us: int) -> None:
-        """Discover the live sessions, unless the last scan is less than `age_us` old."""
+        """Discover the running agent sessions, unless the last scan is less than `age_us` old."""
         async with self._scan_lock:
             now = self._runtime.elapsed_us()
             if self._scanned_us is not None and now - self._scanned_us < age_us:

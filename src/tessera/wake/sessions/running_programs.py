@@ -57,11 +57,10 @@ def ports(process: psutil.Process) -> tuple[int, ...]:
 
 @functools.lru_cache(maxsize=256)
 def _ports(process: psutil.Process) -> tuple[int, ...]:
-    """Return the TCP ports that a process listens on, from a cache if possible.
+    """Return the TCP ports that a process listens on. Raises `LookupError` if there are none.
 
-    The lookup is slow, and an agent opens its port once at start-up, so results are cached. If there are no
-    ports yet, this raises `LookupError` so that the empty result is not cached. A reused PID does not match
-    an old cache entry, because psutil also compares process start times.
+    The lookup is slow, so results are cached. Raising keeps an empty result out of the cache, because an
+    agent may still be starting up.
     """
     found = tuple(
         connection.laddr.port

@@ -42,7 +42,8 @@ class Session:
 class Found:
     """A running agent session, with the repository that it works in and its parent processes.
 
-    The parent processes show whether the session runs in a terminal that is already registered.
+    The parent processes are used to match the session to a terminal that the user registered with the wake
+    service.
     """
 
     session: Session
@@ -66,7 +67,7 @@ class Program(Protocol):
     async def deliver(self, session: Session, message_id: str, text: str) -> Result:
         """Make one attempt to send a wake-up prompt to the session. `text` is already formatted.
 
-        Failures of the agent program are returned as outcomes, not raised:
+        Errors from the agent program are not raised. The result is one of:
 
         - `written`: the agent program received the text.
         - `not_ready`: it definitely did not receive the text.
