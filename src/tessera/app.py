@@ -245,8 +245,9 @@ def migrate_store(
 ) -> models.Moved:
     """Copy a whole store between SQLite, PostgreSQL and D1, with all of its data unchanged.
 
-    Neither store may be in use. The copy cannot be opened until it has been compared with the source and
-    verified. The source is left unchanged. If the migration is interrupted, call this again to resume it.
+    Neither store may be in use. This function compares the copy with the source and verifies it before the
+    copy can be opened. The source is left unchanged. If the migration is interrupted, call this again to
+    resume it.
 
     Args:
         source: The path or URL of the existing store.
@@ -313,7 +314,7 @@ def existing(url: Where | None = None) -> None:
 class LocalTransport:
     """The transport that runs operations directly on a store opened in this process.
 
-    Operations run with all permissions, unless the transport is restricted to an API key.
+    Operations run with all permissions, unless the transport was created with an API key.
     """
 
     def __init__(
@@ -378,10 +379,10 @@ class LocalTransport:
         return self._runtime
 
     def name_owner(self, channel: str) -> None:
-        """Set the user name that is recorded when this transport answers a task's question.
+        """Set the name that is recorded as the author when the user answers a task's question.
 
         The name is the operating system's user name followed by `channel`, such as "ana (cli)". It is not
-        used if the transport has an API key.
+        used if the store was opened with an API key.
         """
         try:
             user = pwd.getpwuid(os.getuid()).pw_name
@@ -392,14 +393,14 @@ class LocalTransport:
     def sign_in_token(self, recipient: sign_in_links.Recipient) -> str:
         """Create the token of a sign-in link for the web UI.
 
-        Raise `ScopeDenied` if this transport is restricted to an API key.
+        Raise `ScopeDenied` if the store was opened with an API key.
         """
         return str(self._engine.submit(sign_in_links.issue, self.caller(), recipient).result())
 
     def keeper(self) -> Keeper:
         """Return the store's maintenance operations, such as backup.
 
-        Raise `ScopeDenied` if this transport is restricted to an API key.
+        Raise `ScopeDenied` if the store was opened with an API key.
         """
         if self._secret_sha256 is not None:
             raise ScopeDenied(
@@ -413,7 +414,7 @@ class LocalTransport:
         return self._keeper()
 
     def close(self) -> None:
-        """Close the storage engine and the ordered log that decides `tessera lite` claims."""
+        """Close the storage engine, and the log that `tessera lite` uses to order claims."""
         self._engine.close()
         self._log.close()
 
@@ -426,7 +427,7 @@ class LocalTransport:
 
     @property
     def has_key(self) -> bool:
-        """True if this transport is restricted to an API key's permissions."""
+        """True if this transport authenticates with an API key, and so has only that key's permissions."""
         return self._secret_sha256 is not None
 
     def caller(self) -> Caller:

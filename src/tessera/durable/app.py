@@ -83,8 +83,8 @@ class App:
     ) -> None:
         """Configure an app. The store is opened on first use.
 
-        Queues that do not exist yet are created with two defaults: a killed worker's task is retried within
-        25 s, and a task may run for an hour without recording a step or reporting progress.
+        Missing queues are created. By default, a new queue retries a task within 25 s if its worker is
+        killed. It also lets a task run for an hour without recording a step or reporting progress.
 
         Args:
             store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,
@@ -170,16 +170,15 @@ class App:
             **given: Any of the following. Durations are seconds or a `timedelta`.
                 name: The task's kind in the store. Default: the function's name in lowercase.
                 queue: The task's queue. Default: the app's.
-                retries: How often a failed or crashed attempt is retried, from 0 to 19. Default: as the
-                    queue's `max_attempts` allows, which is twice in a new queue.
+                retries: How often a failed or crashed attempt is retried, from 0 to 19. By default, the
+                    queue's `max_attempts` decides. A new queue allows two retries.
                 no_retry: Exception classes that fail the task immediately.
                 uses: Limits from `App.limit`, or names of resources, that the task uses.
                 alone: Resources on which the task holds an exclusive lock while it runs.
                 at_once: The maximum number of these tasks that run concurrently, across all workers.
                 per_minute: The maximum number of these tasks that start in any minute.
-                unique: If True, skip the enqueue while a task with equal arguments is unfinished. Or a
-                    function
-                    that takes the same arguments and returns the value to compare.
+                unique: If True, skip the enqueue while a task with equal arguments is unfinished. To
+                    compare something else, pass a function that computes a key from the arguments.
                 unique_for: How long a task that has succeeded still counts as a duplicate.
                 cron: Enqueue the task on this schedule, such as "0 3 * * 1". It gets no arguments.
                 timezone: The time zone of `cron`. Default: "UTC".
@@ -243,7 +242,8 @@ class App:
             )
         if limit.pause_on and resource.endswith("*"):
             raise ValueError(
-                f"{where}: pause_on needs one resource, not a pattern ending in `*`; give the full name"
+                f"{where}: pause_on needs one resource, not a pattern ending in `*`; pass the resource's "
+                "full name to app.limit"
             )
         if not isinstance(seconds, int | float) or not seconds > 0:
             raise ValueError(f"{where}: pause_seconds must be a positive number")
@@ -454,7 +454,10 @@ class App:
                 raise thread.error
 
     def _warn_if_unserved(self, task: models.TaskView, seconds: float) -> None:
-        """Log one warning if a task has been claimable for `seconds` while its queue has no running task."""
+        """Warn, once only, that no worker seems to be running for a task's queue.
+
+        The warning is logged if `task` has been ready for `seconds` and its queue has no running task.
+        """
         if self._has_warned or task.state != "ready":
             return
         since_us = instant_us(max(task.updated_at, task.not_before or ""))

@@ -99,7 +99,8 @@ class BaseContext:
     def progress(self, line: str | None = None, fraction: float | None = None) -> None:
         """Report the task's progress without blocking.
 
-        A step that runs longer than the queue's `lease_seconds` must call this to keep the lease.
+        This also shows that the task is not stuck. A long step must call this at least once every
+        `lease_seconds` (a queue setting), or the task loses its lease.
 
         Args:
             line: A one-line status, shown in task lists.
@@ -148,8 +149,8 @@ class BaseContext:
         owner = getattr(function, "__self__", None)
         if hasattr(type(owner), "_enqueuer") and function.__name__.startswith("enqueue"):
             raise Failed(
-                f"step {name!r} cannot call {function.__name__}, because a task handle cannot be "
-                f"a step's result; use context.enqueue({getattr(owner, 'name', '')}, ...) instead. "
+                f"step {name!r} cannot call {function.__name__}, which returns a task handle that cannot be "
+                f"recorded; use context.enqueue({getattr(owner, 'name', '')}, ...) instead. "
                 "Nothing was enqueued",
                 retry=False,
             )
@@ -249,9 +250,11 @@ class TaskContext(BaseContext):
     def step(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """Call a function and record its result, or return the result that is already recorded.
 
-        The step runs again if it was interrupted before its result was recorded (see `idempotency_key`), or
-        if it raised an exception that the task function did not catch. A caught exception is recorded, and a
-        replay raises it again without running the step.
+        A step that is interrupted before its result is recorded runs again. Use `context.idempotency_key` to
+        make the repeat safe.
+
+        If the step raises and the task function does not catch the exception, a retry runs the step again. If
+        the task function catches it, replays raise the same exception without running the step.
 
         Args:
             name: The step's name. Names need not be unique.

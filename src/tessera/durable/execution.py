@@ -84,23 +84,23 @@ class Execution:
             return self.replay.find(call, key, recorded)
 
     def entry(self, call: Call, kind: str, **fields: Any) -> Entry:
-        """Create the entry that records a step or wait in the task's step journal."""
+        """Build the record of a step, sleep or other `call`, to be saved with the task's steps."""
         detail = {"run": self.number, "position": call.position, **fields.pop("detail", {})}
         return {"key": call.key, "name": call.name, "kind": kind, "detail": detail, **fields}
 
     def next_turn(self) -> dict[str, int]:
-        """Return `{"turn": n}`, which records that a step or wait was the nth to finish in this run.
+        """Number a step that has just finished, so that a replay can return results in the same order.
 
-        A replay returns the results of concurrent steps in this order. The order is tracked only for
-        concurrent calls on the worker's event loop. In all other cases the dict is empty.
+        Return `{"turn": n}` if the task function runs steps concurrently on the worker's event loop.
+        Otherwise no number is needed, and the dict is empty.
         """
         return {"turn": next(self._ranks)} if self._has_branches and self._is_on_loop() else {}
 
     async def take_turn(self, detail: dict[str, Any], request: Awaitable[Any] | None = None) -> None:
         """Hold back a step's result, so that concurrent steps return in their recorded order.
 
-        `detail` is the step's journal metadata, whose "turn" gives its place in that order. A step without a
-        turn is not held back. `request`, if given, is also awaited.
+        `detail["turn"]` is the step's place in that order. A step without a turn is not held back. `request`
+        is an optional call to the store, which must also finish first.
         """
         if "turn" in detail and self._is_on_loop():
             started = None if request is None else asyncio.ensure_future(request)
@@ -129,7 +129,10 @@ class Execution:
             self.blocking(self.record(entries))
 
     def check(self) -> None:
-        """Raise if this run was interrupted or has ended, so that no further step or wait starts."""
+        """Raise if this run of the task function was interrupted or has ended.
+
+        Call this before starting a step or a wait.
+        """
         if self.interruption is not None:
             raise self.interruption
         if self.is_over:
@@ -162,8 +165,8 @@ class Execution:
     def working(self) -> Iterator[None]:
         """Context manager that marks a step or store request as in progress.
 
-        A task function that is only waiting gets suspended to free its worker. That is postponed until no
-        such work is in progress.
+        While the `with` block runs, the task function is not suspended, even if another part of the function
+        is sleeping or waiting for an answer.
         """
         self.busy += 1
         self._has_branches |= current_branch() is not self.replay.main_branch

@@ -1,10 +1,10 @@
-"""Step groups, which tie together the steps of one framework call, such as a Pydantic AI agent run.
+"""Group the steps of one framework call, such as a Pydantic AI agent run, so that they replay correctly.
 
-A replay can detect changed inputs only in sequential code, but a framework may spread one call's steps over
-several asyncio tasks. A replay could then miss a change, or mix up identical steps from two calls.
+A framework may run its steps in several asyncio tasks. A replay cannot tell whether the inputs of such
+concurrent steps have changed, and it could confuse identical steps from two calls.
 
-A group solves both problems. It records one sequential step with the call's inputs, and tags every step and
-wait inside the group with that step's key.
+A group therefore starts with a marker step, which records a hash of the call's inputs. The marker's key
+becomes part of the key of every step in the group.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from tessera.durable.usage import running_step
 
 
 def calling_branch(context: TaskContext) -> object:
-    """Return the asyncio task or thread that counts as the caller when steps are replayed.
+    """Return the current asyncio task or thread, which a replay uses to detect concurrent calls.
 
-    This is normally the current asyncio task. If a synchronous task function calls `asyncio.run`, and that
-    loop has only one task, it is the function's thread.
+    Normally the result is the asyncio task. Code that a synchronous task function runs with `asyncio.run` is
+    still sequential while its loop has only one asyncio task, so the thread is returned in that case.
     """
     if asyncio.get_running_loop() is not context._execution.worker.loop and len(asyncio.all_tasks()) == 1:
         return threading.current_thread()
@@ -35,8 +35,8 @@ def calling_branch(context: TaskContext) -> object:
 def new_id(context: TaskContext, name: str) -> str:
     """Generate an id that stays the same when the task function is replayed.
 
-    The id depends on the order of calls, so it is stable only in sequential code. A requeued task gets
-    different ids.
+    The id depends on the order of calls, so it is stable only in sequential code. It also depends on the
+    task's id, which changes if the task is requeued.
     """
     outer = running_step.get()
     key = context._execution.replay.unique_key("id", name, outer and outer.key, group_key.get())
@@ -45,10 +45,10 @@ def new_id(context: TaskContext, name: str) -> str:
 
 @asynccontextmanager
 async def group(context: TaskContext, name: str, inputs: object, branch: object) -> AsyncIterator[bool]:
-    """Context manager that keeps a replay from mixing up this block's steps with similar ones.
+    """Context manager that makes the steps in the `with` block a group, identified by `name` and `inputs`.
 
-    It first records a step called `name` with a hash of `inputs`. Steps and waits in the `with` block then
-    match only those recorded under that first step. `branch` is the calling asyncio task or thread.
+    A replay never gives a step in one group the recorded result of a step in another group. `branch` is the
+    calling asyncio task or thread.
 
     Yields:
         True if the task function entered the block directly, and not from concurrent code.
@@ -66,4 +66,4 @@ async def group(context: TaskContext, name: str, inputs: object, branch: object)
 
 
 async def _start(inputs: object) -> None:
-    """Do nothing. `group` runs this as a step in order to record a hash of `inputs`."""
+    """The empty body of a group's first step, which exists only so that its arguments get hashed."""

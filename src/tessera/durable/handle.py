@@ -38,9 +38,10 @@ def refuse_in_task(message: str) -> None:
 
 
 class Handle(Generic[R]):
-    """A reference to an enqueued task. It follows the task through requeues.
+    """A reference to an enqueued task, used to get its result or cancel it.
 
-    In async code, `await handle` returns the result.
+    If the task is requeued under a new id, the handle refers to the new task. In async code, `await handle`
+    returns the result.
     """
 
     def __init__(self, task: Task[..., R], task_id: str) -> None:

@@ -30,9 +30,8 @@ class TaskHandler:
     ) -> None:
         """Create a handler for the declared `task`.
 
-        `attempts` maps a queue's name to the number of attempts that the task's `retries` option allows. It
-        lists only queues that would otherwise retry more often. The handler enforces the limit in those
-        queues.
+        `attempts` is the task's own limit on attempts, by queue name. The handler enforces this limit. A
+        queue is left out if its `max_attempts` is already low enough.
         """
         self._task, self._limits, self._attempts, self._runtime = task, limits, attempts, runtime
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
@@ -60,7 +59,9 @@ class TaskHandler:
     def _prepare(self, lease: models.Lease) -> Any:
         """Check that this attempt may run, and return the task function with its arguments bound.
 
-        Raise `Failed` if crashes have used up the task's retries, or if the task's input is invalid.
+        Raise `Failed` if the task's input is invalid, or if the task has no retries left. The latter can
+        happen after a worker crash, because the store then retries the task without knowing its `retries`
+        option.
         """
         if self._is_exhausted(lease, lease.failures):  # the store retries after a crash, as the queue allows
             raise Failed(

@@ -32,9 +32,9 @@ _seen_classes: WeakValueDictionary[str, type] = WeakValueDictionary()
 
 
 class Keyed:
-    """A type hint for a dict, with a separate value type for each key in `hints`.
+    """A type hint for a dict whose keys each have their own value type, like a `TypedDict`.
 
-    Keys that are not in `hints` hold plain JSON.
+    The `hints` attribute maps keys to types. Any other key holds plain JSON.
     """
 
     def __init__(self, hints: dict[str, Any]) -> None:
@@ -115,7 +115,7 @@ def describe(value: object) -> Any:
     try:
         return _describe(value)
     except RecursionError:
-        raise InvalidValue("nested too deeply, or contains a circular reference") from None
+        raise InvalidValue("the value is nested too deeply, or contains a circular reference") from None
 
 
 def resolve(description: Any) -> Any:
@@ -219,9 +219,10 @@ def _find_class(description: str) -> type:
 
 
 def _modules_called(name: str) -> Iterable[ModuleType]:
-    """Yield the imported modules that match `name`, with or without a package prefix.
+    """Yield the imported modules that may be the module recorded as `name`.
 
-    For example, `jobs` matches `myapp.jobs`, because a module loses its prefix when it is run as a script.
+    A module that is run as a script loses its package prefix. So the name `jobs` also finds the module
+    `myapp.jobs`, and the name `myapp.jobs` also finds the running script `jobs.py`.
     """
     if name in sys.modules:
         yield sys.modules[name]

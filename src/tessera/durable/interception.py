@@ -21,7 +21,7 @@ class Interceptor(Protocol):
         """Call a task's function. For an async function, return an awaitable."""
 
     def step_function(self, name: str, function: partial[Any]) -> partial[Any]:
-        """Return the function to run for a step that has no recorded result."""
+        """Return `function`, or a test's replacement for it, just before the step `name` runs."""
 
 
 interceptor: ContextVar[Interceptor | None] = ContextVar("tessera_interceptor", default=None)

@@ -122,7 +122,10 @@ class NoticeLog(Log):
         self._first_lines = notices.at_start(queues)
 
     def started(self, line: str) -> None:
-        """Log the worker's startup `line`, then any open questions and other workers' leases."""
+        """Log the worker's startup `line`, then explain why any tasks cannot run yet.
+
+        Such tasks are waiting for an answer, or are still leased to another worker.
+        """
         for each in (line, *self._first_lines):
             announce(each)
 

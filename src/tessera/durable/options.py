@@ -34,7 +34,7 @@ Resources = str | Limit | Sequence[str | Limit]
 
 
 class CommonOptions(TypedDict, total=False):
-    """The options that can be declared on a function and overridden for a call."""
+    """The task options that both `@app.task(...)` and `Task.options(...)` accept."""
 
     queue: str
     priority: int

@@ -24,8 +24,8 @@ class Limit(Struct, frozen=True):
         resource: The resource's name.
         at_once: The maximum number of running tasks that use the resource.
         per_minute: The maximum number of such tasks that start in any minute.
-        pause_on: The exceptions that pause the resource.
-        pause_seconds: The length of a pause if the exception specifies none.
+        pause_on: Rate limit exceptions. When a task raises one, the resource is paused.
+        pause_seconds: The length of a pause if the exception carries no Retry-After value.
     """
 
     resource: str
@@ -57,9 +57,11 @@ def release_for(
 ) -> Release | None:
     """If `error` is a rate limit error, return a `Release` that retries the task after a pause.
 
-    Return None unless `error` matches the `pause_on` of one of `limits`. The `Release` also pauses that
-    limit's resource. If several limits match, `uses` (the task's resources) decides among them. If it names
-    none of them, only the task is delayed.
+    A rate limit error is an exception listed in the `pause_on` of one of `limits`. For any other error,
+    return None.
+
+    The `Release` also pauses the matching limit's resource. When several limits match, only a resource that
+    the task `uses` can be paused.
     """
     errors = list(leaves(error))
     matching = [limit for limit in limits if any(isinstance(each, limit.pause_on) for each in errors)]

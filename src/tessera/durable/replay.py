@@ -45,10 +45,10 @@ def digest(*parts: object) -> str:
 
 
 class Call(Struct, frozen=True):
-    """One step or wait (such as a sleep) requested by a task function.
+    """One call that a task function makes to its context, such as a step or a sleep.
 
-    `branch` is the asyncio task or thread that made the call. `position` is the call's number (1, 2, ...) in
-    the task function's sequential code, or None for a concurrent or nested call.
+    `branch` is the `asyncio.Task` or thread that made the call. `position` numbers the calls that the
+    function makes one after another (1, 2, ...). It is None for a concurrent or nested call.
     """
 
     key: str
@@ -76,7 +76,11 @@ class Replay:
         self._latest_run = 0  # of the matched entries
 
     def unique_key(self, *identity: object) -> str:
-        """Return a new journal key: a hash of `identity` plus a repeat count, such as "3fa9...c1.2"."""
+        """Return a new key under which to record a step, such as "3fa9...c1.2".
+
+        The key is a hash of `identity`, followed by the number of times that this run has used the same
+        `identity`.
+        """
         base = digest(*identity)
         with self._lock:
             self._occurrences[base] += 1
@@ -90,7 +94,7 @@ class Replay:
         nested: bool = False,
         branch: object = None,
     ) -> Call:
-        """Create the `Call` for a step or wait, with the key under which its result is recorded.
+        """Assign a step or sleep the key under which its result is recorded, and return it as a `Call`.
 
         Args:
             name: The name of the step or wait.
@@ -127,10 +131,10 @@ class Replay:
         return Call(key, name[:STEP_NAME_CHARS_MAX], position, branch)
 
     def identify_wait(self, name: str, *inputs: str) -> Call:
-        """Create the `Call` for a sleep, an approval or a wait for child tasks.
+        """Assign a key to a sleep, an approval or a wait for child tasks, and return it as a `Call`.
 
-        Two concurrent waits can look identical. To tell them apart on a replay, each is also identified by
-        the preceding call in its asyncio task or thread.
+        Concurrent waits can look identical, such as two sleeps. To tell them apart, the key also depends on
+        the previous step in the same asyncio task or thread.
         """
         is_ordered = current_branch() is self.main_branch or group_key.get()
         if not is_ordered or self._unresolved:
@@ -146,8 +150,8 @@ class Replay:
     def allow_changes(self) -> None:
         """Stop raising `CodeChanged` for the rest of this run.
 
-        Use this when the task function may legitimately take a new path, for example after a step that failed
-        in an earlier attempt succeeds.
+        Use this when the task function may legitimately take a new path. For example, a step may succeed now
+        although it failed in an earlier attempt.
         """
         self._checks_changes = False
 

@@ -247,10 +247,10 @@ def _scalar(hint: Any) -> Shape:
 
 
 def _without_field_settings(note: Any) -> list[Any]:
-    """Return an `Annotated` metadata item as a list, reduced to its constraints if it has an alias.
+    """Strip the alias from a Pydantic `Field` in an `Annotated` type, and return what to use instead.
 
-    Pydantic allows `Field(alias=...)` only on a model's fields, and this annotation is validated outside a
-    model.
+    Pydantic allows an alias only inside a model. For a `Field` with an alias, the result is the list of its
+    constraints. For any other `note`, the result is `[note]`.
     """
     has_alias = any(getattr(note, name, None) for name in ("validation_alias", "serialization_alias"))
     return note.metadata if has_alias else [note]
@@ -273,7 +273,10 @@ def _build_dataclass(kind: Any, later: set[str], fields: dict[str, Any]) -> Any:
 
 
 def _variables_by_class(hint: Any) -> dict[Any, Variables]:
-    """Return the types of the type variables of a generic class and of each of its bases."""
+    """Map the generic class `hint` and each of its base classes to their type arguments.
+
+    For example, `Box[int]` gives `{Box: {T: int}}`, plus an entry for each base class.
+    """
     kind = get_origin(hint) or hint
     variables = dict(zip(getattr(kind, "__parameters__", ()), get_args(hint), strict=False))
     found: dict[Any, Variables] = {kind: variables}

@@ -57,7 +57,10 @@ class Scalar(Shape):
 
 
 class Converted(Shape):
-    """A `Shape` that decodes JSON with `inner`, then passes the value to `build`, such as `Path`."""
+    """A type that is built from a simpler one, as a `Path` is built from a string.
+
+    `inner` validates the JSON, and `build` converts the result.
+    """
 
     def __init__(self, inner: Shape, build: Callable[[Any], Any], extra: Schema | None = None) -> None:
         self.inner, self.build, self.extra = inner, build, extra or {}
@@ -143,7 +146,7 @@ class Record(Shape):
     """A dataclass, struct, `TypedDict` or tuple with fixed fields.
 
     Attributes:
-        fields: Added after construction, because a field can refer to its own record.
+        fields: The type's fields. They are added after construction, to allow recursive types.
         build: Creates the value from a dict of the fields that are present.
         as_array: True if the fields are stored by position.
         unknown: What happens to other keys: `ignore`, `keep` or `forbid`.
@@ -225,7 +228,7 @@ class Alias(Shape):
 
 
 def _fit(value: object, data: Any) -> tuple[bool, int]:
-    """Score how well `value`, decoded by one member of a union, preserves the JSON `data`.
+    """Score how faithfully `value` represents the JSON `data`, to choose among a union's types.
 
     Return whether `value` encodes back to exactly `data`, and the number of keys that are preserved.
     """

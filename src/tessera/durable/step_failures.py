@@ -4,8 +4,8 @@ If the task function did not catch the step's exception, the retry must run the 
 caught the exception and continued, for example with another model, every replay must raise the same exception
 so that it takes the same path.
 
-Caught exceptions are therefore saved in the journal (the task's recorded steps). If a saved exception later
-fails the attempt after all, it is marked as "withdrawn", and the step runs again.
+Caught exceptions are therefore saved with the task's recorded steps. If the function later re-raises a saved
+exception, that exception is marked as "withdrawn", and the retry runs the step again.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ _MAIN_MODULES: Final = frozenset({"__main__", "__mp_main__"})  # a script also h
 class Failure:
     """An exception that a step raised in this run of the task function.
 
-    `entry` is the data to save among the task's recorded steps. It is set to None once taken, so that it is
-    saved only once.
+    `entry` is the exception in the form that is saved to the store. `StepFailures` sets it to None on handing
+    it out, so that it is saved only once.
     """
 
     key: str
@@ -54,17 +54,18 @@ class StepFailures:
         self._unhandled: list[Failure] = []  # no step has succeeded after them
 
     def add(self, failure: Failure) -> None:
-        """Track a step's exception just before it is raised in the task function."""
+        """Remember a step's exception, so that it can be saved if the task function catches it."""
         with self._lock:
             self._all.append(failure)
             self._unrecorded.append(failure)
             self._unhandled.append(failure)
 
     def before(self, call: Call) -> list[Failure]:
-        """Return the step exceptions that the task function must have caught in order to reach `call`.
+        """Return the step exceptions that the task function has evidently caught, since it reached `call`.
 
-        If `call` is concurrent, these are limited to exceptions raised in the same asyncio task or thread,
-        and those that an enclosing `except` block is handling.
+        `call` is the step or sleep that is about to start. An exception in another asyncio task or thread may
+        not have been caught yet. So a `call` from concurrent code counts only its own branch's exceptions and
+        any that are being handled in an `except` block.
         """
         with self._lock:
             if call.position is not None or not self._unhandled:
@@ -76,7 +77,10 @@ class StepFailures:
             ]
 
     def handled(self, failures: list[Failure]) -> list[Entry]:
-        """Mark `failures` as caught by the task function, and return the entries still to be saved."""
+        """Mark `failures` as caught by the task function.
+
+        Return the unsaved ones as step records, which the caller must write to the store.
+        """
         if not failures:
             return []
         with self._lock:
@@ -84,16 +88,17 @@ class StepFailures:
             return _take_entries(failures)
 
     def unrecorded(self) -> list[Entry]:
-        """Return an entry for each step exception that is not yet saved. The caller must save them."""
+        """Return the unsaved step exceptions as step records, which the caller must write to the store."""
         with self._lock:
             failures, self._unrecorded = self._unrecorded, []
             return _take_entries(failures)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the entries to save when `error` fails the attempt, so that failed steps run again.
+        """Return the step records that make the next attempt run the failed steps again.
 
-        Each step exception that caused `error` or was never caught gets a "withdrawn" marker, which stops it
-        from being replayed. The list ends with the entries of any unsaved step exceptions.
+        Call this when `error` fails the attempt. The records mark each step exception that caused `error`, or
+        was never caught, as "withdrawn" (not to be replayed). They also include any step exceptions that are
+        not yet saved.
         """
         causes = {id(cause) for cause in _chain(error)}
         with self._lock:
@@ -120,10 +125,10 @@ def _chain(error: BaseException) -> Iterator[BaseException]:
 
 
 def standing_failures(recorded: Mapping[str, models.Step]) -> dict[str, str]:
-    """Find the steps whose recorded exception a replay must raise again.
+    """Find the failed steps whose recorded exception a replay must raise again.
 
-    Return a map from each step's key to the key of its exception in `recorded`. Exceptions marked as
-    withdrawn are left out, because those steps run again.
+    A step's exception is stored in `recorded` as a separate record. Return `{step's key: exception record's
+    key}`. Failed steps that are marked to run again are left out.
     """
     failed = (key for key, entry in recorded.items() if entry.error is not None)
     return {key.partition(FAILED)[0]: key for key in failed if key + _WITHDRAWN not in recorded}

@@ -134,9 +134,9 @@ class Step:
     async def _expect_cancellation(self, entry: models.Step) -> None:
         """Replay a step that was cancelled last time, by sleeping until it is cancelled again.
 
-        The usual cause is a timeout. It may have started at any point in the earlier run, so the sleep lasts
-        as long as that run did, plus a margin. If nothing cancels the sleep, the caller runs the step
-        normally.
+        Usually a timeout in the task function cancelled the step. That timeout cannot be longer than the
+        earlier run, so sleep for the length of that run plus a margin. If nothing cancels the sleep, the
+        caller runs the step normally.
         """
         try:
             await asyncio.sleep(entry.detail["run_seconds"] + CANCEL_MARGIN_SECONDS)
@@ -200,8 +200,8 @@ class Step:
     def _convert(self, value: Any, step: RunningStep) -> tuple[list[Entry], Any]:
         """Convert a step's return value to JSON for recording.
 
-        Return the entries to save, and a copy of the value decoded from that JSON. The task function gets the
-        copy, so that the first run and every replay see the same value.
+        Return the step records to write to the store, and a copy of the value decoded from the JSON. The task
+        function gets the copy, so that the first run and every replay see the same value.
         """
         execution = self._execution
         execution.latest_result = execution.number

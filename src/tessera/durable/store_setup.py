@@ -51,9 +51,9 @@ class StoreSetup:
         tasks: Collection[Declaration],
         limits: Iterable[Limit],
     ) -> None:
-        """Collect the limits and schedules that the app wants, and read the store's queues.
+        """Prepare to bring the store in line with an app's declarations. Nothing is written until `apply`.
 
-        `owner` identifies the app. `settings` apply to all of its queues.
+        `owner` is the app's name. `settings` are the queue settings for all of the app's queues.
         """
         self._store, self._owner, self._settings = store, owner, settings
         self._most_attempts = max((task.attempts or 0 for task in tasks), default=0)
@@ -83,8 +83,9 @@ class StoreSetup:
     def apply(self, queues: Collection[str], served: Collection[str]) -> None:
         """Create or update the app's `queues`, limits and schedules in the store.
 
-        `served` names the queues that the worker will claim from. If the API key may not create something
-        that they need, raise `NotFound`. If it may not update an outdated setting, only log a warning.
+        `served` names the queues that the worker will claim from. If the worker needs something that is
+        missing and the API key lacks permission to create it, raise `NotFound`. An outdated setting that the
+        key cannot update only causes a warning.
         """
         names = [*dict.fromkeys([*served, *queues])]
         recorded = targets.read_record(self._store)
@@ -111,9 +112,9 @@ class StoreSetup:
             log.warning("%s", _advice("the store's settings differ from the app's", self._different))
 
     def attempts(self, task: Declaration) -> dict[str, int]:
-        """Map each queue that would retry `task` too often to the task's own attempt limit.
+        """Return the attempt limit for `task`, by queue name, where the worker must enforce it.
 
-        The worker enforces the limit in these queues.
+        A queue is included only if its `max_attempts` is higher than the task's limit.
         """
         attempts = {name: task.attempts or usual for name, usual in self._usual_attempts.items()}
         return {
@@ -125,9 +126,9 @@ class StoreSetup:
     def _cover_retries(self, name: str, recorded: list[Declared]) -> tuple[int, list[Declared]]:
         """Compute a `max_attempts` for the queue `name` that is high enough for every task's `retries`.
 
-        Return `(max_attempts, entries to store)`. If this app raises the queue's `max_attempts`, one entry
-        saves the previous setting. That setting still applies to tasks without `retries`, and is restored
-        once no task needs more.
+        Return `(max_attempts, records to store)`. If the app's tasks need more attempts than the queue
+        normally allows, a record remembers the normal value. Tasks without `retries` keep that value, and the
+        queue returns to it when the higher one is no longer needed.
         """
         target, current = Target(RETRIES, name, name), self._queues.get(name, DEFAULTS).max_attempts
         entries = [entry for entry in recorded if entry.target == target]

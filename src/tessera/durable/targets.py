@@ -1,8 +1,8 @@
 """Read, define and remove "targets": the limits and schedules that an app declares in code.
 
-When a declaration is deleted from the code, its limit or schedule must be removed from the store. Those that
-an operator created by hand must stay. To tell them apart, a record in the store lists what each app has
-declared.
+When a declaration is deleted from the code, its limit or schedule must be removed from the store. Limits and
+schedules that an operator created by hand must stay. To tell the two apart, a record in the store lists what
+each app has declared.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Target(NamedTuple):
 
 
 class Declared(msgspec.Struct, frozen=True):
-    """A stored record of one limit, schedule or retry count, and of the app (`owner`) declaring it."""
+    """A stored note that the app `owner` declared a limit, a schedule or a retry count."""
 
     target: Target
     owner: str
@@ -102,7 +102,7 @@ def define(store: Tessera, target: Target, settings: Settings, current: Settings
 
 
 def remove(store: Tessera, target: Target) -> None:
-    """Remove a limit or schedule from the store. Do nothing if it is already gone."""
+    """Remove `target`, a limit or schedule, from the store. Do nothing if it is already gone."""
     with suppress(NotFound):
         if target.form == LIMIT:
             store.define_limit(target.queue, kind=target.name)

@@ -73,8 +73,9 @@ class Task(Generic[P, R]):
 
         def __call__(self, *args, **kwargs):
             raise TypeError(
-                f"task {self.name} cannot be called. Use {self.name}.enqueue(...), context.call({self.name}, "
-                f"...) inside another task, or {self.name}.function(...) to run it here"
+                f"task {self.name} cannot be called directly. Use {self.name}.enqueue(...) to queue it, "
+                f"context.call({self.name}, ...) inside another task, or {self.name}.function(...) to run "
+                "it here"
             )
 
     @property
@@ -100,7 +101,7 @@ class Task(Generic[P, R]):
                 task_id: Your own id. Enqueuing the same call again returns the existing task.
                 title: A label for task lists. Derived from the arguments by default.
                 delay: How long to wait before the task can start, up to 30 days.
-                unique_key: Skip the enqueue while an unfinished task of the same name has this key.
+                unique_key: Skip the enqueue while an unfinished task of this function has the same key.
                 depends_on: The ids of up to 100 tasks that must end first.
                 queue: Another queue for the task.
                 priority: From -1,000 to 1,000. Higher priorities start first.
@@ -108,7 +109,7 @@ class Task(Generic[P, R]):
                 alone: Resources on which the task holds an exclusive lock while it runs.
                 effect_class: The task's allowed side effects, such as "read" or "write-repo".
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
-                unique_for: How long a task that has succeeded still counts as a duplicate.
+                unique_for: How long to keep skipping duplicates after the task has succeeded.
 
         Returns:
             A task to enqueue, or to pass to `context.call` or `context.map`.
@@ -137,7 +138,7 @@ class Task(Generic[P, R]):
         Args:
             *args: The function's arguments, without the context.
             **kwargs: The function's keyword arguments. Options such as `priority` also work here, unless the
-                function has such a parameter. Type checkers reject that form, so prefer `Task.options`.
+                function has such a parameter. Prefer `Task.options`, which type checkers accept.
 
         Returns:
             A handle for the new task, or for the existing one with the same `task_id` or unique key.
@@ -220,7 +221,7 @@ class Task(Generic[P, R]):
             kwargs: Its keyword arguments.
 
         Returns:
-            The child's fields. A declared `unique` or `cancel_after` does not apply to a child.
+            The child's fields. The `unique` and `cancel_after` options of `@app.task` are ignored.
 
         Raises:
             InvalidValue: The arguments are not valid, or the task has one of these unsupported options from
@@ -252,9 +253,9 @@ class Task(Generic[P, R]):
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
         """Return a `title` field that gives the sizes of list arguments, such as "index (docs: 120)".
 
-        By default, the store takes a title from text in the task's input, and one item of a list would be
-        misleading. Return an empty dict if no argument is a list, or if a string argument can serve as the
-        title.
+        Otherwise the store would pick some text from the task's input as the title, which could be just one
+        item of a list. Return an empty dict if no argument is a list, or if a string argument can serve as
+        the title.
         """
         sizes = [f"{name}: {len(value):,}" for name, value in brief.items() if isinstance(value, list)]
         if not sizes or any(isinstance(value, str) for value in brief.values()):
@@ -294,9 +295,10 @@ class Task(Generic[P, R]):
         return handle
 
     def _difference(self, task_id: str, brief: Mapping[str, Any]) -> str | None:
-        """Describe how the stored task `task_id` differs from a call of this function with `brief`.
+        """Describe how the stored task `task_id` differs from the task that is being enqueued.
 
-        Return None if they match, or if the stored task cannot be read.
+        `brief` holds the new task's arguments. Return None if the two match, or if the stored task cannot be
+        read.
         """
         store, parameters = self._app.store, self._declaration.parameters
         with suppress(NotFound, Forbidden, ScopeDenied):

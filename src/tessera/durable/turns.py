@@ -3,8 +3,9 @@
 Otherwise a replay could pick a different winner of a race, or swap the results of two identical steps.
 
 Each result is recorded with its "turn", its place in the order of finishing. Results are delivered lowest
-turn first, with a few event loop iterations in between so that the receiving code can run. A turn that no
-step asks for is skipped, because waiting for it could hang a replay of changed code.
+turn first, with a few event loop iterations in between so that the receiving code can run. Gaps in the
+numbers are skipped: if the code has changed, a recorded step may never be called, and waiting for it would
+hang.
 
 Why: docs/decisions/durable.md
 """
@@ -24,8 +25,8 @@ Turn = tuple[int, int]  # the run in which an outcome arrived, and its rank in t
 class Turns:
     """Makes concurrent steps return one at a time, in the same order on every replay.
 
-    A step's "turn" is its place in the order in which the steps first finished. A turn that no step is
-    waiting for is skipped.
+    A step's "turn" is its place in the order in which the steps originally finished. Of the steps that are
+    waiting to return, the one with the lowest turn goes next.
     """
 
     def __init__(self) -> None:
@@ -34,10 +35,10 @@ class Turns:
         self._releasing: asyncio.Task[None] | None = None
 
     async def wait(self, turn: Turn, request: asyncio.Future[Any] | None = None) -> None:
-        """Wait until it is this step's turn to return its result, and until `request` is done.
+        """Wait until the calling step may return its result, so that replays keep the original order.
 
-        `turn` is the step's place in the order of results, lowest first. If `request` fails, raise its
-        exception.
+        `turn` is the step's place in that order, lowest first. `request` is an optional call to the store,
+        which must also finish first. If it fails, raise its exception.
         """
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         heapq.heappush(self._waiting, (turn, next(self._arrivals), released, request))
@@ -61,6 +62,6 @@ class Turns:
         self._releasing = None
 
     async def close(self) -> None:
-        """Block until all pending calls of `wait` have been served."""
+        """Block until every waiting step has been allowed to return its result."""
         if self._releasing is not None:
             await self._releasing

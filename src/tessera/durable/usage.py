@@ -66,8 +66,8 @@ running_step: ContextVar[RunningStep | None] = ContextVar("tessera_running_step"
 def idempotency_key() -> str:
     """Return a key that identifies the running step, to pass to an API that deduplicates requests.
 
-    A step that is interrupted runs again with the same key, even after a retry or a requeue. Every other step
-    has a different key. Only a requeue with `from_scratch` gives a step a new key.
+    Each step has its own key. The key stays the same if the step runs again after a crash, a retry or a
+    requeue, unless the requeue uses `from_scratch`.
 
     Returns:
         32 hexadecimal digits.

@@ -53,8 +53,8 @@ def to_json(value: object, hint: Any = Any) -> Any:
 
     Args:
         value: The value.
-        hint: The value's type. With `Any`, the type is inferred from the value. `from_json` must be given
-            the same type, so save `describe(value)` too in that case.
+        hint: The value's type. With `Any`, the type is inferred from the value. The caller must then save
+            the inferred type, from `describe(value)`, because `from_json` needs it.
 
     Raises:
         InvalidValue: The value does not match the type, or would be altered by the conversion.
@@ -96,11 +96,13 @@ def round_trip(value: object, shape: Shape) -> tuple[Any, Any]:
 
 
 def schema_of(hint: Any) -> dict[str, Any]:
-    """Return the JSON Schema for answers of type `hint`, with references inlined.
+    """Return the JSON Schema with which the store checks a person's answer to an approval.
 
-    The schema omits what the store cannot check, such as the inner levels of a recursive type, so validate an
-    answer with `from_json` as well. The schema rejects unknown fields unless the type allows them, because a
-    misspelled optional field would otherwise get its default.
+    `hint` is the answer's type. References are inlined. Unknown fields are rejected unless the type allows
+    them, which catches misspelled names.
+
+    The schema omits what the store cannot check, such as the inner levels of a recursive type. Validate the
+    answer with `from_json` as well.
 
     Raises:
         InvalidValue: The type cannot be stored as JSON.
@@ -230,7 +232,8 @@ def _members(value: Any) -> Mapping[Any, Any] | None:
 def _outline(value: Any, opaque: list[object], outer: set[int]) -> Any:
     """Convert a value to canonical JSON data for hashing, so that equal values give equal JSON.
 
-    Objects that cannot be encoded are appended to `opaque`.
+    Objects that cannot be encoded are collected in `opaque`, because their content is not hashed. `outer`
+    holds the ids of the enclosing containers, to detect cycles.
     """
     kind = type(value)
     if kind is str:
@@ -273,7 +276,10 @@ def _closed(schema: Any) -> Any:
 
 
 def _without_backtracking(schema: Any) -> Any:
-    """Remove regex `pattern`s that use lookaround from a JSON Schema, because the store rejects them."""
+    """Remove each regex `pattern` that uses lookahead or lookbehind from a JSON Schema.
+
+    The store validates answers against the schema, and its regex engine does not support these features.
+    """
     if isinstance(schema, list):
         return [_without_backtracking(item) for item in schema]
     if not isinstance(schema, dict):

@@ -46,7 +46,7 @@ class Timer(Struct, frozen=True):
 
 
 class Question(Struct, frozen=True):
-    """A pending approval."""
+    """The question that `context.approval` is waiting to have answered."""
 
     key: str
     text: str
@@ -81,9 +81,10 @@ class Waits:
         self._children: asyncio.Task[dict[str, models.ChildResult]] | None = None
 
     def identify(self, name: str, *inputs: str) -> Call:
-        """Return the `Call` by which a replay recognises a sleep, an approval or a call of child tasks.
+        """Assign a replay key to a sleep, an approval or a wait for child tasks.
 
-        The result depends on the order of calls, so call this immediately, without awaiting first.
+        Keys depend on the order in which they are assigned, so do not `await` anything before using this
+        method.
         """
         self._execution.check()
         with self._execution.interrupting():
@@ -97,9 +98,9 @@ class Waits:
             return self._execution.replay.identify_wait(name, *inputs)
 
     async def _begin(self, call: Call, kind: str, **fields: Any) -> Any:
-        """Record that a wait has started, unless an earlier run already did.
+        """Record the start of a sleep, approval or wait for child tasks, unless an earlier run did.
 
-        Return the `output` from the first recording, such as a sleep's wake-up time.
+        Return the `output` field as it was first recorded. For a sleep, this is the wake-up time.
         """
         execution = self._execution
         await execution.open()
@@ -109,16 +110,15 @@ class Waits:
         return fields.get("output")
 
     def _end(self, call: Call) -> None:
-        """Make earlier, caught step failures permanent, now that the wait `call` is over.
+        """Save the step exceptions that the task function caught before `call`, a wait that has just ended.
 
-        The task function reached `call` by catching those exceptions. A replay must raise them again to
-        arrive at the same place.
+        A replay must raise the same exceptions again in order to take the same path.
         """
         failures = self._execution.failures
         self._execution.deferred += failures.handled(failures.before(call))
 
     async def take_turn(self, call: Call) -> None:
-        """Hold back the result of `call`, so that concurrent calls return in their original order.
+        """Hold back the result of `call`, so that concurrent waits always finish in the same order.
 
         The first run records the order, and replays follow it.
         """
@@ -131,10 +131,10 @@ class Waits:
             await execution.take_turn(detail)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the entries to save if an uncaught `ApprovalTimeout` has failed the task.
+        """Return the step records to save if an uncaught `ApprovalTimeout` has failed the task.
 
-        They mark the timeout as void, so that a requeued task asks its question again instead of replaying
-        the timeout. `error` may be an exception group.
+        The records cancel the timeout, so that a requeued task asks its question again. `error` may be an
+        exception group.
         """
         parks = [park for timeout, park in self._timeouts.items() if timeout in leaves(error)]
         return [{"key": f"{_EXPIRED}{park}", "name": "retry", "kind": "internal"} for park in parks]
@@ -149,8 +149,8 @@ class Waits:
     async def approval(self, call: Call, text: str, hint: Any, timeout: float | None, since_run: int) -> Any:
         """Return an approval's answer, an `ApprovalTimeout`, or the `Question` that must still be asked.
 
-        `since_run` is the number of the latest run of the task function that produced a step result. Answers
-        to questions from earlier runs are ignored, because they may be about outdated data.
+        Answers to questions asked before run number `since_run` of the task function are ignored. A step has
+        produced a new result since then, so those answers may be about outdated data.
         """
         await self._begin(call, "internal")
         new_deadline_us = None if timeout is None else self._execution.now_us() + round(timeout * SECOND_US)
@@ -179,9 +179,10 @@ class Waits:
 
     @cached_property
     def _parks(self) -> dict[str, list[tuple[dict[str, Any], Any]]]:
-        """Map each approval's key to its `(question details, answer)` pairs, oldest first.
+        """The questions and answers so far, as `(question details, answer)` pairs for each approval.
 
-        An approval can be asked more than once, for example after an invalid answer.
+        The dict is keyed by the approval's `Call.key`, and each list is oldest first. The task is parked
+        (waits for input) once per question, and may have to ask again, such as after an invalid answer.
         """
         entries = self._execution.journal.recorded.values()
         parks = {entry.output["park"]: entry.output for entry in entries if entry.key.startswith(_PARK)}
@@ -192,7 +193,10 @@ class Waits:
         return by_key
 
     def name_children(self, task: Task[..., Any], children: list[dict[str, Any]]) -> tuple[Call, list[str]]:
-        """Return the `Call` that identifies a batch of child tasks on replay, and a key for each child."""
+        """Assign the keys by which a replay recognises a batch of child tasks.
+
+        Return a `Call` that holds the key of the whole batch, and a key for each child.
+        """
         briefs = [values.fingerprint(child["brief"])[0] for child in children]
         call = self.identify(task.name, digest(*briefs))
         return call, [self._execution.replay.unique_key("child", task.name, brief) for brief in briefs]
@@ -245,10 +249,10 @@ class Waits:
         return await held.link.store.child_results(held.lease.task_id, after=after, limit=limits.PAGE_MAX)
 
     def outcome(self, pending: Sequence[Pending]) -> Split | Park | Release:
-        """Choose how the worker ends the lease so that the task waits for everything in `pending`.
+        """Tell the worker how to suspend a task that is waiting for everything in `pending`.
 
-        Return a `Split` if there are child tasks to create. Otherwise return a `Park` for the first open
-        question. With neither, return a `Release` that delays the task until the earliest wake-up time.
+        In order of precedence, the result is a `Split` (create child tasks), a `Park` (ask the first open
+        question) or a `Release` (delay the task until the earliest wake-up time).
         """
         now_us = self._execution.now_us()
         maps = [wait for wait in pending if isinstance(wait, Children)]

@@ -27,8 +27,8 @@ class BlobMethods:
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: Used by imports. Marks the blob as the content of a file in a bucket, so that
-                it is deleted together with the last file version that uses it.
+            for_object: For internal use by imports. Marks the blob as the content of a stored file, so that
+                the blob is deleted when no version of any file uses it.
 
         Returns:
             The SHA-256 in hex, which identifies the blob.

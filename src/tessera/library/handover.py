@@ -205,7 +205,8 @@ class HandoverMethods:
     def set_instructions(self, queue: str, text: str, *, kind: str | None = None) -> models.Instructions:
         """Set standing instructions for a queue's workers. Requires admin permission.
 
-        Each worker receives the text once, in `lease.handover` of the next task that it claims.
+        The text arrives in `lease.handover` with the next task that each worker claims. It is not repeated
+        with that worker's later tasks.
 
         Args:
             queue: The queue's name.

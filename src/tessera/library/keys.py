@@ -50,8 +50,9 @@ class KeyMethods:
     def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
         """Approve the creation of one API key that permits "public" side effects, such as publishing.
 
-        This is a separate step so that an admin key alone cannot grant such access. The approval is valid for
-        one hour, for a single use, and only for exactly these permissions.
+        Approving requires direct access to the store's file or database, so an admin key alone cannot create
+        such a key. The approval is valid for one hour, for a single use, and only for exactly these
+        permissions.
 
         Args:
             **grant: The permissions of the key, as they will be passed to `issue_key`.

@@ -73,8 +73,10 @@ class LimitMethods:
         """Set a concurrency or rate limit on a resource, such as a provider's account, in all queues.
 
         The limit covers current and future queues, in addition to any limits of their own. Running tasks
-        continue and count towards it. It replaces any earlier shared limit on `resource`. Once a resource has
-        a shared limit, `pause_starts` pauses it in all queues. Requires admin permission for all queues.
+        continue and count towards the limit. Any earlier shared limit on `resource` is replaced. Requires
+        admin permission for all queues.
+
+        Once a resource has a shared limit, `pause_starts` on that resource affects all queues.
 
         Args:
             resource: The resource that tasks name in `uses`. A pattern such as "account:*" gives each
@@ -112,12 +114,12 @@ class LimitMethods:
         Requires admin permission for all queues, unless `resource` is given.
 
         Args:
-            resource: Look up only this resource name or pattern, without its current usage.
+            resource: Look up only this resource name or pattern. Usage is then not reported.
             limit: The page size, up to 1,000 resources.
             after: The `next` cursor of the previous page.
 
         Returns:
-            The `limits` and the `next` cursor. `used` lists each shared resource that is in use or paused,
+            The `limits`, the `next` cursor and `used`, which lists each resource that is in use or paused,
             with its number of leased tasks and the end of any pause.
         """
         return self._call("shared_limits", resource=resource, limit=limit, after=after)

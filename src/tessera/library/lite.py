@@ -1,6 +1,7 @@
 """`Tessera` methods for workspaces (tenants) and lite claims.
 
-In a lite claim, agents post their claims to an ordered log, so third parties can verify who got a task.
+"Lite" claims are an auditable way to assign tasks. Agents post their requests to an ordered log, so third
+parties can verify who asked first.
 """
 
 from __future__ import annotations
@@ -47,8 +48,8 @@ class LiteMethods:
     ) -> models.Role:
         """Create or update a role: a group of agents that compete for the same tasks in a workspace.
 
-        The agents post their claims to the role's topic, an ordered log that decides who gets each task.
-        Requires admin permission.
+        Each role has a "topic": an ordered log to which its agents post their claims. The order of the claims
+        determines who gets each task. Requires admin permission.
 
         Args:
             workspace_id: The id of the workspace (tenant).
@@ -163,22 +164,10 @@ class LiteMethods:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Try to claim the next task in a workspace's queue.
+        """Try to claim the next task in a tenant's queue, in a way that others can audit.
 
-        The claim is published to an ordered log. If several agents claim the same task, the order of their
-        messages in the log decides who gets it.
-
-        Args:
-            queue_id: The queue's name.
-            agent_id: The claiming agent's id.
-            idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The roles in which the agent acts. Defaults to all of the agent's roles.
-            lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
-                setting if the role has none.
-
-        Returns:
-            `Claimed` with the lease and proof that this claim won, `NoTasks`, or `Rejected` with a reason.
-            Each has a `status`.
+        The claim is posted to an ordered log that the competing agents share. If several agents claim the
+        same task, the order of their messages determines who gets it.
         """
         return self._call(
             "claim_next",
@@ -247,7 +236,7 @@ class LiteMethods:
         return self._call("workspaces", limit=limit, after=after)
 
     def workspace(self, workspace_id: str) -> models.WorkspaceView:
-        """Get a workspace.
+        """Get a workspace: a tenant with its own queues and agents.
 
         Args:
             workspace_id: The workspace's id.
@@ -303,14 +292,14 @@ class LiteMethods:
     def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of the ordered log to which a role's agents post their claims on tasks.
+        """Read one page of a role's claim log (its "topic").
 
-        A role is a group of agents, and its log is called a topic. Messages use the format of the Hedera
-        public ledger's read API.
+        A role is a group of agents that compete for the same tasks by posting claims to this log. Messages
+        have the same format as in the API of Hedera, a public ledger.
 
         Args:
             role_id: The role's id.
-            workspace_id: The role's workspace. Needed only if several workspaces have a role with this id.
+            workspace_id: The role's tenant. Needed only if several tenants have a role with this id.
             after: Return messages whose sequence number is greater than this.
             limit: The maximum number of messages, up to 1,000.
 
@@ -325,7 +314,7 @@ class LiteMethods:
         )
 
     def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret with which a workspace's ids are hashed in the public log of task claims.
+        """Get the secret that a workspace (tenant) uses to hash ids before its claims are published.
 
         Args:
             workspace_id: The workspace's id.
@@ -348,7 +337,7 @@ class LiteMethods:
 
         Returns:
             How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
-            abandoned (`void`). `verified` counts those confirmed against the log that orders all claims.
+            abandoned (`void`). `verified` counts the claims whose outcome was checked and confirmed.
         """
         return self._call("recover_claims")
 

@@ -14,8 +14,8 @@ from tessera.queue.models import Result, TaskView
 class TaskResult(Struct, frozen=True):
     """A task with its latest output or error.
 
-    A task that is not done may have both an `error` and an `output`. If a dead or cancelled task was
-    requeued, `requeued_as` is the id of its successor.
+    Unless `state` is "done", both `error` and `output` may be set, such as when a failed attempt submitted
+    partial output. If a dead or cancelled task was requeued, `requeued_as` is the id of the new task.
     """
 
     task_id: str
@@ -37,10 +37,10 @@ class QueueResults(Struct, frozen=True):
 
 
 def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) -> TaskResult:
-    """Build a `TaskResult` from a task, its summary (`line`) and its last submitted result.
+    """Build a `TaskResult` from a task, its summary (`line`) and what workers submitted for it.
 
-    The `error` field normally comes from `task`, because the last result may be out of date. For example, the
-    task may have been cancelled since, or a later lease may have expired.
+    `output` comes from the last submission. `error` comes from `task`, which also knows of later
+    cancellations and expired leases, unless the last submission succeeded.
     """
     last = submits[-1] if submits else None
     error = task.last_error if task.state == "dead" else task.cancel_reason or task.last_error

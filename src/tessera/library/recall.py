@@ -19,7 +19,7 @@ class RecallMethods:
     def search_nouns(
         self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10
     ) -> list[models.NounScent]:
-        """Run a full-text search over stored JSON records and files (together called "nouns").
+        """Run a full-text search over stored JSON records and files. The API calls both "nouns".
 
         Args:
             query: The words to search for. Search operators are not supported.
@@ -37,10 +37,10 @@ class RecallMethods:
         return found.nouns
 
     def noun(self, ref: str, *, home: str | None = None) -> models.Noun:
-        """Get the metadata of a "noun": a stored JSON record or file, as found by `search_nouns`.
+        """Get the metadata of a stored JSON record or file that `search_nouns` found.
 
         Args:
-            ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
+            ref: The `ref` of a search result: "RECORD_STORE/KEY" for a record, or "BUCKET/KEY" for a file.
             home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
 
         Returns:
@@ -81,7 +81,7 @@ class RecallMethods:
         )
 
     def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
-        """Look up reflexes (saved procedures) and past failures that resemble some planned work.
+        """Search for saved procedures ("reflexes") and past failures that are relevant to a task.
 
         Args:
             query: A description of the work.

@@ -1,4 +1,4 @@
-"""The result of `Tessera.submit_and_claim`."""
+"""The return type of `Tessera.submit_and_claim`, which submits results and claims new tasks."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from tessera.queue.models import Lease, Receipt
 class ReceiptsAndLeases(Struct, frozen=True):
     """The result of `submit_and_claim`: a receipt or error for each submit, and the new leases.
 
-    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. A delay of 0 means that claiming new
-    tasks failed or was skipped. `claim_batch` then returns the tasks or raises the error.
+    If `leases` is empty, wait `retry_after_seconds` and call `claim_batch`. A failure to claim is not raised
+    here. It gives a delay of 0, and `claim_batch` raises the error if it persists.
     """
 
     results: list[Receipt | TesseraError]

@@ -1,4 +1,4 @@
-"""`Tessera` methods for records and feeds."""
+"""`Tessera` methods for records (versioned JSON documents) and feeds (append-only lists)."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ class RecordMethods:
     # Feeds
 
     def feeds(self) -> list[models.FeedHead]:
-        """List all feeds.
+        """List all feeds. A feed is a named, append-only list of items.
 
         Returns:
             The feeds, sorted by name, each with the cursor of its last item.

@@ -16,7 +16,7 @@ class RetentionMethods:
     def set_retention(self, what: str, name: str, days: float | None) -> models.Term:
         """Set how long one type of data is kept. Requires admin permission.
 
-        Older data is permanently removed from then on. Call `expired` first to see how much would be removed.
+        Older data is permanently removed from then on. To preview how much, call the `expired` method first.
 
         Args:
             what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
@@ -40,8 +40,8 @@ class RetentionMethods:
 
         Returns:
             The retention periods, each with the number of items removed so far. Those for transcripts are
-            in `transcript_terms`, and all others are in `terms`. A signed Merkle root hash is included, as
-            proof of the results that removed tasks had submitted.
+            in `transcript_terms`, and all others are in `terms`. The response also has a signed Merkle root
+            hash, which can prove a task's result after the task has been deleted.
         """
         return self._call("retention")
 
@@ -59,7 +59,7 @@ class RetentionMethods:
             days: The retention period to preview.
 
         Returns:
-            The `number` of items that would be removed, and the time of the oldest.
+            The `number` of items that would be removed, and the timestamp of the oldest item.
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.

@@ -70,7 +70,7 @@ class StatisticsMethods:
         )
 
     def update_statistics(self) -> models.StatisticsUpdated:
-        """Add one page of new events and LLM calls to the statistics.
+        """Update the statistics with the next batch of new events and LLM calls.
 
         A running service does this automatically.
 

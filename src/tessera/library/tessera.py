@@ -43,7 +43,7 @@ from tessera.queue import stored_results
 
 
 class Door(Protocol):
-    """The transport through which `Tessera` reaches a store, either directly or via a service."""
+    """The interface for sending operations to a store, either in this process or through a service."""
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation.
@@ -308,7 +308,7 @@ class Tessera(
         Raises:
             NotFound: A queue or a dependency does not exist.
             IdempotencyConflict: A `task_id` is already used in another queue.
-            InvalidRequest: The batch has the same `task_id` twice with different briefs.
+            InvalidRequest: The batch has the same `task_id` twice with different inputs.
         """
         return self._call("enqueue_batch", tasks=_listed(tasks)).task_ids
 
@@ -496,8 +496,8 @@ class Tessera(
 
         Raises:
             NotFound: The task does not exist.
-            InvalidState: The task is not dead, another task holds its unique key, or retention has removed an
-                input that the task needs.
+            InvalidState: The task is not dead, another task holds its unique key, or data that the task needs
+                was deleted after its retention period.
         """
         options = _only_set(downstream=downstream, from_scratch=from_scratch)
         successor = self._call("requeue", task_id=task_id, **options)
@@ -882,7 +882,7 @@ class Tessera(
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
-            children: 1 to 10,000 dicts, as for `split`. A service accepts 4 MiB in total.
+            children: 1 to 10,000 dicts, as for `split`. Over HTTP, their total size is limited to 4 MiB.
 
         Returns:
             The children's ids, in the order given.
@@ -890,7 +890,7 @@ class Tessera(
         Raises:
             NotFound: The task or a child's queue does not exist.
             StaleLease: The lease has ended or the token is outdated.
-            InvalidRequest: A child's id is in use, `after` is invalid, or tasks would nest too deeply.
+            InvalidRequest: A child's id is in use or its `after` field is invalid, or tasks nest too deeply.
             ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
         """
         return self._call(
@@ -936,15 +936,15 @@ class Tessera(
         )
 
     def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
-        """Provide the input that a parked task is waiting for, and make the task ready.
+        """Answer a task that is waiting for input (a "parked" task), and make it ready to run.
 
         A task cannot be resumed with the API key that parked it, unless that key is an admin key.
 
         Args:
-            task_id: The parked task's id.
-            input: Any JSON value.
-            park: The value of `task.parks` when you read the question. It counts how often the task has
-                been parked, so passing it keeps you from answering a later question by mistake.
+            task_id: The waiting task's id.
+            input: The answer, as any JSON value.
+            park: Which of the task's requests for input you are answering: 1 for the first, and so on.
+                Pass the `task.parks` value that you read, to avoid answering a later request by mistake.
 
         Returns:
             The resumed task.
@@ -1016,7 +1016,7 @@ class Tessera(
         )
 
     def reap(self) -> int:
-        """Process everything that is due: expired leases, retries, timeouts of parked tasks, and schedules.
+        """Expire overdue leases, time out waits for input, and queue due retries and scheduled tasks.
 
         A running service does this automatically. Requires admin permission.
 

@@ -116,9 +116,9 @@ class TriageMethods:
 
         Args:
             task_ids: The tasks' ids.
-            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
-                calls.
-            downstream: Also requeue parents and dependents that died because these tasks gave no result.
+            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
+                which `undo_change` reverts as a whole.
+            downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
             progress: Called after each transaction with the number of tasks handled so far.
@@ -147,9 +147,9 @@ class TriageMethods:
         Args:
             task_ids: The tasks' ids.
             reason: Why the tasks are cancelled.
-            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
-                calls.
-            unstarted: Skip tasks that have ever been claimed.
+            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
+                which `undo_change` reverts as a whole.
+            unstarted: Cancel only the tasks that have never been claimed.
 
         Returns:
             The `cancelled` ids, the number of cancelled `descendants`, the reason for each skipped task in
@@ -180,8 +180,8 @@ class TriageMethods:
         Args:
             task_ids: The tasks' ids.
             dismissed: False removes the mark.
-            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
-                calls.
+            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
+                which `undo_change` reverts as a whole.
 
         Returns:
             The changed ids in `dismissed`, the reason for each skipped task in `passed_over`, and the
@@ -221,9 +221,9 @@ class TriageMethods:
             queue: The queue to move the tasks to.
             delay_seconds: Seconds from now until the tasks can be claimed. 0 removes the delay.
             cancel_after_seconds: Seconds from now until the tasks are cancelled. 0 means never.
-            undo: Used by `undo_change`: the id of a bulk change whose edits are reverted.
-            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
-                calls.
+            undo: For internal use. To revert an edit, call `undo_change` instead.
+            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
+                which `undo_change` reverts as a whole.
 
         Returns:
             The `edited` ids, the reason for each skipped task in `passed_over`, and the `change_id` for
@@ -285,7 +285,7 @@ class TriageMethods:
 
         - A requeue is undone by cancelling the new tasks, except those that a worker has already claimed.
         - A cancellation is undone by requeuing the tasks.
-        - Tasks hidden by `dismiss_tasks` appear in `failures` again. Edits are reverted.
+        - Dismissed tasks return to the list of failed tasks, and edited tasks get their old values back.
 
         The undo uses several transactions.
 
@@ -345,16 +345,16 @@ class TriageMethods:
     def costs(
         self, queue: str | None = None, since: str | None = None, until: str | None = None
     ) -> models.Costs:
-        """Sum the cost of recorded LLM calls ("jobs").
+        """Sum the cost of recorded LLM calls.
 
         Args:
-            queue: Only jobs in this queue.
-            since: Only jobs from this time on (RFC 3339).
-            until: Only jobs from before this time (RFC 3339).
+            queue: Only calls in this queue.
+            since: Only calls from this time on (RFC 3339).
+            until: Only calls from before this time (RFC 3339).
 
         Returns:
             `total_usd`, and the cost by queue, worker, model and day. `whole` is False if only the newest
-            50,000 jobs were counted.
+            50,000 calls were counted.
 
         Raises:
             NotFound: The queue does not exist.

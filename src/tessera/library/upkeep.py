@@ -15,7 +15,7 @@ class Keeper(Protocol):
     """The maintenance operations that need direct access to the store's file or database."""
 
     def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> models.Verified:
-        """Recompute and check all derived data in the store."""
+        """Check the store's integrity by recomputing its receipts, hashes and counts."""
 
     def backup(
         self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback
@@ -23,12 +23,12 @@ class Keeper(Protocol):
         """Write a verified copy of the store."""
 
     def make_topic(self) -> models.MadeTopic:
-        """Create a Hedera topic: a public, ordered log that decides which agent's claim on a task wins."""
+        """Create a log (a "topic") on the Hedera public ledger, to which agents can post task claims."""
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> models.TopicsVerified:
-        """Check that each task went to the agent whose claim won in the ordered log (topic)."""
+        """Replay the log of task claims, and check that each task went to the winning agent."""
 
     def new_epoch(self) -> models.Epoch:
         """Invalidate all outstanding leases and fencing tokens."""
@@ -49,9 +49,8 @@ class MaintenanceMethods:
 
         Args:
             tell: A progress callback, called as `tell(step, done, total)`.
-            roots: Signed root hashes that you saved from earlier calls of the `retention` method. The check
-                confirms that the
-                receipts of removed tasks still match these roots.
+            roots: Signed Merkle roots of the receipts of deleted tasks, saved from earlier calls of the
+                `retention` method. The check confirms that the store still matches them.
 
         Returns:
             A report. Problems are listed in it rather than raised.
@@ -173,10 +172,10 @@ class MaintenanceMethods:
         mirror: str | None = None,
         tell: ProgressCallback = ignore_progress,
     ) -> models.TopicsVerified:
-        """Audit `claim_next` and `claim_task`: check that each task went to the right agent.
+        """Audit the task assignments made by `claim_next` and `claim_task`.
 
-        These claims are messages in an ordered log (a topic), whose order decides who gets a task. This
-        replays the log, recomputes its hashes and compares the outcome with the store.
+        Those methods post each claim to an ordered log (a "topic"), and the order determines who gets the
+        task. The audit replays the log, recomputes its hashes and compares the winners with the store.
 
         Args:
             topic_id: Check only this topic.

@@ -1,8 +1,8 @@
-"""Compute the dependency graph of a plan's tasks, and the order in which one agent runs them.
+"""Compute the dependency graph of a plan's tasks, and an order in which to run them one at a time.
 
 Each plan item has two nodes in the graph: its start and its end. Nested items wait for their parent's start,
-and the parent's end waits for them. Making one phase wait for another then takes a single edge, however many
-items they contain.
+and the parent's end waits for them. One group of items can then wait for another group with a single edge,
+however large the groups are.
 """
 
 from __future__ import annotations
@@ -62,7 +62,10 @@ def steps_of(plan: Plan) -> list[Step]:
 
 
 def _edges(plan: Plan) -> dict[_Node, list[_Node]]:
-    """Build the dependency graph: map each item's start and end nodes to the nodes they wait for."""
+    """Build the plan's dependency graph, as a map from each node to the nodes that it waits for.
+
+    Each plan item has two nodes, one for its start and one for its end.
+    """
     index = {item: number for number, item in enumerate(plan.items)}
     sources: dict[_Node, list[_Node]] = defaultdict(list)
     for item, after in references.resolve(plan).items():
@@ -76,10 +79,10 @@ def _edges(plan: Plan) -> dict[_Node, list[_Node]]:
 
 
 def _in_order(items: Sequence[Item], sources: dict[_Node, list[_Node]]) -> list[_Node]:
-    """Sort the dependency graph topologically. Each item has two nodes, for its start and its end.
+    """Sort the unfinished part of the plan's dependency graph topologically.
 
-    Only the ends of unfinished items, and the nodes that depend on them, are included. Raise `InvalidRequest`
-    if these form a cycle.
+    Each plan item has a start node and an end node. The sort covers the end node of every unfinished item,
+    and everything downstream of those nodes. Raise `InvalidRequest` if there is a cycle.
     """
     targets: dict[_Node, list[_Node]] = defaultdict(list)
     for node, earlier in sources.items():

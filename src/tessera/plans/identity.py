@@ -1,8 +1,9 @@
 """Derive a stable task id for each item of a plan.
 
 The id is a hash of the item's file, headings, parents and title. Checking the checkbox, moving the item to
-another line, or editing its body or dependencies does not change the id. Changing this computation would make
-finished tasks run again.
+another line, or editing its body or dependencies does not change the id.
+
+Do not change how the hash is computed: existing items would get new ids, and finished work would run again.
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ def _without_key(item: Item) -> str:
 def _name_of(file: str) -> str:
     """Return a stable name for `file`: its path within its repository, or else its absolute path.
 
-    Returns "" if `file` is not a regular file, such as a pipe.
+    Return "" for a pipe, or anything else that is not a regular file.
     """
     path = Path(file).resolve()
     if not path.is_file():

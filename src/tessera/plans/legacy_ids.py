@@ -25,7 +25,7 @@ _PARENT_CHARS_MAX: Final = 64 << 10  # hashing more for each part would take qua
 
 @dataclass
 class LegacyItem:
-    """A list item or a line of plain text, as earlier releases read it."""
+    """One item of a plan file, parsed as earlier Tessera releases did in order to compute its old task id."""
 
     lines: list[str]
     indent: int = 0
@@ -33,7 +33,7 @@ class LegacyItem:
 
     @cached_property
     def text(self) -> str:
-        """The item's text without the settings at the end of its first line."""
+        """The plan item's text, without any `name=value` settings at the end of its first line."""
         first, newline, below = "\n".join(self.lines).strip().partition("\n")
         settings = _SETTINGS.match(first[::-1])
         return first[: len(first) - (settings.end() if settings else 0)] + newline + below
@@ -59,7 +59,10 @@ class LegacyItem:
 
 
 def outline_of(text: str) -> tuple[str, str]:
-    """Extract the first lines of a plan item and of its parent from an old task's instructions."""
+    """Return the first line of a plan item, and the first line of its parent item.
+
+    `text` holds the instructions of a task that an earlier Tessera release created from the item.
+    """
     return text.partition("\n")[0], text.partition(_PART_OF)[2].partition("\n")[0]
 
 

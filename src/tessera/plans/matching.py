@@ -53,8 +53,8 @@ class StoredTasks:
 def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
     """Map each unfinished item of `plan` to the id of its existing task, if it has one.
 
-    If an item seems to have moved to another heading, parent or file, it keeps its task, and a warning is
-    added to the plan.
+    An item keeps its task even if the user seems to have moved it within the plan file or to another file. A
+    warning is then added to the plan.
     """
     sources = identity.sources_of(plan)
     unclaimed = {  # a replacement overwrites its predecessor
@@ -111,8 +111,9 @@ def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source
 def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> str | None:
     """Detect a renamed plan file, and return its old name or None.
 
-    `missing` holds the items that matched no task. An old name is accepted if that file no longer exists, and
-    its tasks match more than half of these items.
+    `missing` holds the plan items for which no stored task was found, and `unclaimed` describes the stored
+    tasks that matched no item. A file counts as renamed if it no longer exists and its tasks match more than
+    half of `missing`.
     """
     wanted = {(source.section, source.title) for source in missing.values()}
     shared = Counter(source.file for source in unclaimed if (source.section, source.title) in wanted)
@@ -126,8 +127,8 @@ def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> st
 def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
     """Find the tasks that earlier Tessera releases created for the plan items in `missing`.
 
-    Return the task ids by item. Those releases gave all items with identical text one shared task, which is
-    assigned to the first of them. If it is done, identical items in the same section count as done too.
+    Return the task ids by item. Those releases created one task for all items with identical text. The first
+    such item gets that task. If the task is done, identical items in the same section count as done too.
     """
     by_line = legacy_ids.items_by_line(plan.text) if missing else {}
     items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
@@ -154,10 +155,10 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
 
 
 def _is_from_plan(task: TaskView) -> bool:
-    """Return True if the task was created from a plan item.
+    """Return True if the task is the stored task of a plan item.
 
-    A requeue creates a copy of the task. To count each item once, the copy gives False as long as the
-    original is still stored.
+    Requeuing a task creates a copy. While the original is still stored, only the original counts, so that no
+    item is counted twice.
     """
     if task.task_id.startswith(_GENERATED_PREFIX):
         return identity.SOURCE in task.brief and task.requeued_from is None
@@ -165,9 +166,9 @@ def _is_from_plan(task: TaskView) -> bool:
 
 
 def _has_title(text: str, item: Item) -> bool:
-    """Return True if `text` contains the first two words of the item's title.
+    """Return True if `text` contains the first two words of the plan item's title.
 
-    This is a sanity check that the old parser's `text` for a line describes the same item.
+    `text` is the same item as parsed by an earlier Tessera release. This checks that the two parsers agree.
     """
     return all(word in text for word in re.findall(r"[A-Za-z]+", item.title)[:2])
 

@@ -48,7 +48,7 @@ class Item:
 
     @property
     def label(self) -> str:
-        """The item's name in messages."""
+        """The plan item's title, shortened and quoted for use in errors and warnings."""
         return repr(self.title[:60])
 
 

@@ -67,8 +67,8 @@ def summary(
 ) -> str:
     """Return a one-line summary that counts the plan's new, finished and skipped tasks.
 
-    If the plan has no tasks, the summary says why. If several tasks can run concurrently, it says so, and
-    with `advise` also mentions `--sequential`.
+    If the plan has no tasks, the summary says why. It also reports how many tasks can run concurrently, if
+    there are several. `advise` adds a hint that `--sequential` runs them in order.
     """
     totals = counts.totals if counts else Counter(Status.NEW for task in planned if not task.is_join)
     skipped = Counter(item.skipped for item in plan.items if item.skipped and not item.is_group)

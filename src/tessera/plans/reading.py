@@ -113,5 +113,8 @@ def decode(data: bytes, file: str, encoding: str | None = None) -> str:
     except ValueError as error:
         raise InvalidRequest(f"{file}: {error}") from None
     if "\0" in text:
-        raise InvalidRequest(f"{file}: this is not text, because it contains null bytes. Save it as UTF-8")
+        raise InvalidRequest(
+            f"{file}: this is not text, because it contains null bytes. If the file uses another encoding, "
+            "such as UTF-16, save it as UTF-8"
+        )
     return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")

@@ -39,9 +39,10 @@ def resolve(plan: Plan) -> dict[Item, list[Item]]:
 
 
 def hold_dependents(plan: Plan) -> None:
-    """Skip every item that depends on, or is nested under, a deferred or blocked item.
+    """Skip the plan items that have to wait for a deferred or blocked item.
 
-    Deferred and blocked items get no task, so their dependents would otherwise start too early.
+    These are its dependents and its nested items. A deferred or blocked item gets no task, so they would
+    otherwise start too early.
     """
     held = [item for item in plan.items if item.skipped in vocabulary.HELD]
     if not held:
@@ -77,7 +78,7 @@ def ancestors(item: Item, count_max: int = 32) -> Iterator[Item]:
 
 
 class _Index:
-    """The items by key and by title. An exact key takes precedence; otherwise, case is ignored."""
+    """Looks up a plan's items by key or title. Case is ignored unless a key matches exactly."""
 
     def __init__(self, plan: Plan) -> None:
         self._by_key: dict[str, list[Item]] = defaultdict(list)

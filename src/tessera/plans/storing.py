@@ -38,8 +38,8 @@ class Status(StrEnum):
 class Counts:
     """The result of comparing a plan with the tasks in a queue.
 
-    `statuses` says for each unfinished item whether it is new, already queued and so on. `unlisted` has the
-    queued tasks from other plans, or from items since removed.
+    `statuses` gives the status of each unfinished plan item, such as new or already queued. `unlisted` holds
+    the queue's tasks that came from another plan, or whose item was removed from this plan.
     """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
@@ -47,15 +47,15 @@ class Counts:
 
     @property
     def totals(self) -> Counter[Status]:
-        """The number of items with each status."""
+        """The number of plan items with each status, such as new or done."""
         return Counter(self.statuses.values())
 
 
 def compare(store: Tessera, planned: Sequence[PlannedTask], queue: str) -> Counts:
     """Report which of the planned tasks are new, changed or already in `queue`, without writing.
 
-    This is a dry run of `store`. It still modifies `planned`: tasks take the ids of their stored versions,
-    and warnings are added to each task's `plan`.
+    The store is not changed, but `planned` is: tasks take the ids of their stored versions, and warnings are
+    added to each task's `plan`.
     """
     return _Changes(store, planned, queue).counts
 
@@ -66,8 +66,8 @@ def store(store: Tessera, planned: Sequence[PlannedTask], queue: str | None = No
     This modifies `planned`: tasks take the ids of their stored versions, and warnings are added to each
     task's `plan`.
 
-    Each planned task names its own queue. `queue` is the fallback for an empty plan, so that leftover tasks
-    can still be reported.
+    `queue` is used only if `planned` is empty, since each planned task names its own queue. The result then
+    still lists the tasks that earlier plans left in that queue.
     """
     queue = planned[0].request["queue"] if planned else queue
     if queue is None:
@@ -182,8 +182,8 @@ class _Changes:
     def _has_started(self, task: TaskView) -> bool:
         """Return True if the task is running or finished, or has child tasks or a checkpoint.
 
-        Having been claimed is not enough. A worker may have released the task untouched, because the work of
-        its dependencies was not merged yet.
+        A task that was claimed and then released untouched does not count. This happens when a worker finds
+        that the task's dependencies are not merged yet.
         """
         if task.state not in _UNSTARTED or task.children:
             return True
@@ -191,9 +191,10 @@ class _Changes:
         return bool(was_claimed) and self._store.handover(task.task_id).checkpoint is not None
 
     def _fingerprint(self, task_ids: Iterable[str]) -> int:
-        """Return a hash of the unfinished tasks among `task_ids`, for detecting changed dependencies.
+        """Hash a task's dependencies, `task_ids`, to detect whether they have changed.
 
-        A join (a no-op task that bundles dependencies) hashes the same as the tasks that it bundles.
+        Finished tasks are left out, because they no longer hold anything back. A join task (a no-op that only
+        waits for other tasks) is replaced by the tasks that it waits for.
         """
         total = 0
         for task_id in task_ids:
@@ -212,8 +213,8 @@ class _Changes:
     def _cancel_replaced(self) -> None:
         """Cancel the old versions of replaced tasks, and any no-op "join" tasks that wait for them.
 
-        A cancelled dependency counts as ended, which would let its dependents start. Dependents are therefore
-        cancelled first.
+        The join tasks are cancelled first. Otherwise, cancelling a dependency would count as its end and let
+        the join task start.
         """
         obsolete: dict[str, None] = {}
         for task in self._stored.by_id.values():

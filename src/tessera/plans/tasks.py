@@ -88,7 +88,7 @@ def _join_request(after: list[PlannedTask]) -> dict[str, Any]:
 
 
 def _text(item: Item, file: str) -> str:
-    """Return the instructions for an item's task.
+    """Return the agent's instructions for one item of a plan file.
 
     They consist of the item's title and body, its file and headings, and the text of its parent items.
     """

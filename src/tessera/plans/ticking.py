@@ -23,10 +23,10 @@ IsTask = Callable[[str], bool]  # returns True if the store has a task with this
 
 
 def ticked(content: bytes, source: Source, is_task: IsTask) -> bytes:
-    """Return the plan file `content` with the checkbox of the item identified by `source` checked.
+    """Check off one item in a plan file, and return the file's new content.
 
-    Enclosing groups are checked too, once all of their items are finished. An item that has no checkbox, or
-    is already marked, is left unchanged.
+    `source` identifies the item. Enclosing groups are checked too, once all of their items are finished. An
+    item that has no checkbox, or is already marked, is left unchanged.
 
     Raises `InvalidRequest` if the plan cannot be parsed or no longer contains the item.
     """
@@ -81,8 +81,8 @@ def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], by
         if encode(text) == content:
             return text, encode
     raise InvalidRequest(
-        f"the item cannot be marked as done, because the encoding of {source.file} would alter other "
-        "characters on saving. Convert it to UTF-8"
+        f"the item cannot be marked as done, because saving {source.file} in its current encoding would "
+        "change unrelated text. Convert it to UTF-8"
     )
 
 
@@ -94,8 +94,8 @@ def _content(path: Path) -> bytes:
 def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
     """Return the item of `plan` that `source` refers to, or raise `InvalidRequest`.
 
-    An item's id changes when it moves, so the fallback is to match by title. Items whose current id belongs
-    to another stored task are ruled out, and exactly one must remain.
+    Look for the item by id first. Moving an item to another section changes its id, so then look for an item
+    with the same title and no task of its own. Exactly one item must match.
     """
     same_title = {
         item: other

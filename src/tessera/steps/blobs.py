@@ -1,7 +1,7 @@
-"""The operations that store and read the large outputs of steps.
+"""The operations that store and read large step outputs as blobs.
 
-A step's blob is private to its task, so `get_blob` cannot read it. Until a recorded step refers to the blob,
-it counts as an unfinished upload and expires after an hour.
+Such a blob is private to its task, and cannot be read through the general blob API. An uploaded blob expires
+after an hour unless a recorded step refers to it.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def step_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSt
     """
     blob = find(tx, access.readable_task(tx, caller, request.task_id).serial, request.sha256)
     if blob is None:
-        raise NotFound("the task does not have this blob")
+        raise NotFound("the task has no step output blob with the requested `sha256`")
     return stored_blobs.content_of(tx, as_blob(blob), request.range)
 
 

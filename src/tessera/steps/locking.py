@@ -1,7 +1,7 @@
-"""Scheduling hints for step operations on PostgreSQL and D1.
+"""Tell the PostgreSQL and D1 storage engines how to schedule step operations.
 
-`record_steps` is called by workers with running tasks, so it runs in the thread pool that is reserved for
-their requests.
+The engines reserve threads for requests from workers with running tasks. `record_steps` runs on those
+threads.
 """
 
 from __future__ import annotations

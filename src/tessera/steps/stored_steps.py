@@ -21,7 +21,7 @@ _OVERHEAD_BYTES: Final = 1_000  # the fields of a step that are not measured, wi
 def columns(step: NewStep, where: str) -> dict[str, Any]:
     """Validate a step, and return its column values. The caller adds the task, attempt and time.
 
-    `where` is the step's path in error messages.
+    `where` is the prefix for field names in error messages, which says which step of the request is invalid.
     """
     output = _verbatim(step.output, f"{where}output", limits.STEP_OUTPUT_BYTES_MAX)
     detail = _verbatim(step.detail, f"{where}detail", limits.STEP_DETAIL_BYTES_MAX)
@@ -77,8 +77,8 @@ def _digest(key: str, *documents: bytes) -> str:
 def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:
     """Validate a JSON document's size, syntax and depth, and return its text without reformatting.
 
-    The only change is that a literal U+FDD0 character becomes its JSON escape. Tessera strips the literal
-    character from requests, so it would not survive an export and import.
+    The only change is that a literal U+FDD0 character becomes its JSON escape. Tessera reserves that
+    character and strips it from incoming requests, so importing an exported step would otherwise lose it.
     """
     text = bytes(document).replace("\ufdd0".encode(), rb"\ufdd0")
     if len(text) > bytes_max:

@@ -63,8 +63,8 @@ class World:
     Attributes:
         now_us: The wall clock, in microseconds since the Unix epoch.
         elapsed_us: The monotonic clock, in microseconds.
-        u: Where each random number falls in its range, from 0 (lowest) to 1 (highest).
-        reached: The names of the crash points passed so far, in order.
+        u: The value of every random draw, from 0 to 1. It is scaled to the requested range.
+        reached: The crash points passed so far: named places in the code where tests can inject a crash.
     """
 
     now_us: int = 1_800_000_000_000_000
@@ -84,7 +84,7 @@ class World:
         self.elapsed_us += max(0, int(seconds * SECOND_US))
 
     def runtime(self) -> Runtime:
-        """Create a runtime that is controlled by this world. Sleeping on it advances the clock instantly.
+        """Return the fake clock and randomness as a `Runtime`. Sleeping advances the clock instantly.
 
         Returns:
             A value for the `runtime` argument of `tessera.open`, `Worker` or `Client`.

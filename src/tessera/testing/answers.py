@@ -40,8 +40,8 @@ class Answers:
     async def answer(self, task: models.TaskView, announcement: Mapping[str, Any] | None) -> None:
         """Give the scripted answer to a task that has just started waiting for input.
 
-        `announcement` holds the key and deadline that `context.approval` recorded for the question. It is
-        None if a plain handler returned `Park`.
+        `announcement` is what `context.approval` recorded about the question, including its identity and
+        deadline. It is None if the question came from a plain worker handler.
         """
         question = task.park_reason or ""
         # One approval parks several times if its timeout is long, or if a concurrent sleep ends first.
@@ -59,7 +59,7 @@ class Answers:
         if answer is TIMEOUT:
             if (task.resume_at if announcement is None else announcement["deadline_us"]) is None:
                 raise AssertionError(
-                    f"the test answers TIMEOUT, but the question {question!r} has no timeout, so it would "
+                    f"`approvals` gives TIMEOUT, but the question {question!r} has no timeout, so it would "
                     "wait forever. Give the question a timeout, or answer it"
                 )
             return

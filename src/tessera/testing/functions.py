@@ -27,13 +27,14 @@ _WAITS: Final = (Split, Park, Release)
 
 
 class Functions:
-    """Wraps task and step functions in a test, to apply fakes, capture exceptions and check replays.
+    """Wraps task and step functions in a test, to substitute mocks, capture exceptions and check replays.
 
     Only one attempt may run at a time.
 
     Attributes:
         error: The exception that the current attempt raised, or None.
-        violation: The error for the first replay mismatch or wrongly typed fake, or None.
+        violation: The first problem found, or None: a replay that differed, or a mock that returned a value
+            of the wrong type.
     """
 
     def __init__(self, steps: Mapping[Any, Any], tasks: Mapping[str, Any], *, replay: bool) -> None:
@@ -82,7 +83,7 @@ class Functions:
             return await result if inspect.isawaitable(result) else result
 
     def step_function(self, name: str, function: partial[Any]) -> partial[Any]:
-        """Return the function to run for a step that has no recorded result."""
+        """Return the test's fake for the step `name`, or the real `function` if the step has no fake."""
         if self._replaying is not None:
             raise self._differs(
                 self._replaying, f"a replay ran the step {name!r} again instead of using a recorded result"

@@ -51,7 +51,7 @@ def run_task(
             questions, or a function of the question. The answer `TIMEOUT` lets a question time out.
         fake_steps: Fakes for steps, by the step's name or by its function.
         fake_tasks: Fakes for child tasks and enqueued tasks, by task. They get all arguments but the context.
-        check_replay: Replay each task that has steps once it has finished, as a worker would after a crash.
+        check_replay: After a task with steps finishes, replay it as a worker would after a crash.
             The replay must run no step and return the same result.
         **kwargs: The task's keyword arguments.
 
@@ -151,7 +151,7 @@ async def run_handler_async(
     """Run one task through a `Worker`'s handler in an async test, with a temporary store and fake clock.
 
     Args:
-        handler: A function `(lease, context)`, or a worker whose handlers to use.
+        handler: A function `(lease, context)`, or a `Worker` with registered handlers.
         brief: The task's input: a dict, a dataclass or a model.
         kind: The task's kind.
         approvals: The answers to give when the task waits for input: a list, a dict or a function.

@@ -40,7 +40,7 @@ class TaskRun(Generic[R]):
         errors: The exceptions of failed attempts, including attempts that were retried successfully.
         cost_usd: The total cost that was reported.
         elapsed_seconds: The time that passed on the fake clock.
-        enqueued: The tasks that were started without waiting, each with its `kind`, `brief` and `state`.
+        enqueued: The tasks started with `context.enqueue`, each with its `kind`, `brief` and `state`.
     """
 
     result: R
@@ -53,7 +53,7 @@ class TaskRun(Generic[R]):
 
     @property
     def step_names(self) -> list[str]:
-        """The names of `steps`."""
+        """The names of all recorded steps, in order."""
         return [step.name for step in self.steps]
 
 
@@ -119,7 +119,7 @@ class Simulation:
         )
 
     def settled(self, report: Report) -> None:
-        """Receive the worker's report of a finished attempt, and keep it for the simulation's next turn."""
+        """Save the worker's report of a finished attempt, for the simulation loop to process."""
         self._report = report
 
     def cannot_claim(self, trouble: TesseraError) -> None:
@@ -169,7 +169,7 @@ class Simulation:
         if lease.attempts >= RUNS_PER_TASK_MAX and report.word != reports.DONE:
             raise AssertionError(
                 f"task {lease.kind} has not ended after {lease.attempts} runs; check it for an endless loop "
-                "of sleeps, questions or releases"
+                "of sleeps, questions or `Release` results"
             ) from error
 
     def _count_pause(self, lease: models.Lease, error: BaseException) -> None:

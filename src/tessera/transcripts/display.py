@@ -32,8 +32,8 @@ class Block(NamedTuple):
 class Layout:
     """Formats one task's transcript entries for display, in order.
 
-    An entry's label, such as the command that produced it, is omitted if the previous entries make it
-    obvious.
+    An entry's label, such as the command that produced some output, is omitted if it would repeat what was
+    just shown.
     """
 
     def __init__(self) -> None:

@@ -40,7 +40,8 @@ def append_transcript(
     number, used = (end.number, end.used) if end.attempt == task.attempts else (0, 0)
     if request.first_number > number + 1:
         raise InvalidRequest(
-            f"first_number: would leave a gap; the attempt's next entry has the number {number + 1}"
+            f"first_number: would leave a gap in the transcript; the attempt's next entry has the number "
+            f"{number + 1}"
         )
     rows = []
     for entry in request.entries[number + 1 - request.first_number :]:
@@ -92,7 +93,7 @@ def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadT
 
 
 def size_of(text: str) -> int:
-    """Return an entry's size in bytes, but at least 1.
+    """Return the size of a transcript entry's text in bytes, but at least 1.
 
     Entries are keyed by the running total of their sizes, so a size of 0 would give two entries the same key.
     """

@@ -26,10 +26,10 @@ Lookup = Callable[[str, bool], TaskView]  # gets a task by its id, or with True 
 
 
 class Step(NamedTuple):
-    """One of the stored tasks that together carry out a user's request, with its `role`.
+    """A task that the user added, or one of its follow-up tasks.
 
-    `role` is "task" (the original or a requeue), "landing" (a merge task) or "rework" (the agent makes
-    requested changes).
+    `role` says which: "task" (the user's task or a retry of it), "landing" (a merge task) or "rework" (the
+    agent makes requested changes).
     """
 
     role: str
@@ -48,10 +48,10 @@ def derived_id(prefix: str, task_id: str) -> str:
 
 
 def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
-    """Return the original task for `task_id` and all of its follow-up tasks, in run order.
+    """Return the whole series of tasks that `task_id` belongs to, in run order.
 
-    Follow-up tasks retry the work, merge the branch, or make requested changes. Tasks that the caller cannot
-    read are left out.
+    The series starts with the task that the user added, followed by its retries, merge tasks and rounds of
+    requested changes. Tasks that the caller cannot read are left out.
 
     If all the returned tasks have ended, the list is final, because a task's follow-up is enqueued before the
     task ends.

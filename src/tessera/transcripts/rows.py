@@ -22,10 +22,10 @@ class TranscriptRow(Row, frozen=True):
 
 
 class TranscriptEnd(Row, frozen=True):
-    """Where a task's transcript ends: the last entry's byte position, attempt and entry number.
+    """The end of a task's transcript, where the next entry will be appended.
 
-    `used` is the number of bytes that the attempt has written so far: its text, plus a fixed amount per
-    entry.
+    `position`, `attempt` and `number` describe the last entry. `used` is how much of its size limit the
+    attempt has used, in bytes, including a fixed overhead per entry.
     """
 
     position: int

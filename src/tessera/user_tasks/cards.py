@@ -35,7 +35,7 @@ class Card(Struct, frozen=True):
     """The summary of one user-added task on the swarm's kanban board.
 
     `task_id` is the id of the original task. `last_id` is the id of its latest follow-up task, such as a
-    retry or a merge, whose state decides the card's column.
+    retry or a merge. The state of that latest task decides the card's column.
     """
 
     task_id: str
@@ -87,13 +87,14 @@ class Board(Struct, frozen=True):
 
 
 def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) -> Board:
-    """Return the kanban board of the swarm on `request.queue`, or of all swarms if that is None.
+    """Return the kanban board that shows the progress of the agents' tasks.
 
-    Raise `NotFound` if the caller can see no swarm on that queue.
+    `request.queue` limits the board to one swarm's queue. Raise `NotFound` if the caller can see no swarm
+    with that queue.
     """
     loader = Loader(tx, caller)
     if request.queue is not None and request.queue not in loader.queues:
-        raise NotFound(f"no swarm works on the queue {request.queue}")
+        raise NotFound(f"no swarm uses the queue {request.queue}; check the queue's name")
     queues = [request.queue] if request.queue else loader.queues
     is_complete = not queues or loader.add_queues(queues)
     stages = Stages(loader)

@@ -31,7 +31,7 @@ class Status(StrEnum):
 
 
 class Member(Protocol):
-    """The task fields that are needed to group a task with its follow-ups, such as retries and merges."""
+    """The task fields that are needed to link a task to its follow-ups, such as its merge task."""
 
     @property
     def task_id(self) -> str:
@@ -66,7 +66,7 @@ class Chain(Generic[M]):
     """A task that the user added, together with its follow-up tasks.
 
     `tasks` holds the agent's tasks, including retries and requested changes. `landings` holds the merge
-    tasks. `Snapshot.chains` never sets `status` to `BLOCKED`; a caller that needs that status must detect it.
+    tasks. `status` does not show whether the task is blocked; callers must check that separately.
     """
 
     tasks: list[M]  # the original, its requeues and its send-backs
@@ -78,11 +78,11 @@ class Chain(Generic[M]):
 
 @dataclass(frozen=True)
 class Snapshot(Generic[M]):
-    """The stored tasks of a swarm, ready to be grouped by the user-added task that they belong to.
+    """A swarm's tasks at one moment, from which the status of each user-added task is computed.
 
     Attributes:
         members: The agents' tasks and the merge tasks, by id. Each queue's tasks are in order of creation.
-        outcomes: The outputs of finished merge tasks, by id. One without an entry counts as successful.
+        outcomes: The outputs of finished merge tasks, by id. A merge that is not listed counts as successful.
         unresolved: The ids of the failed tasks that still need the user's attention.
         replaced: The ids of the tasks that were superseded because the user edited the plan file.
     """
@@ -93,7 +93,7 @@ class Snapshot(Generic[M]):
     replaced: Container[str]
 
     def chains(self, queues: Container[str]) -> list[Chain[M]]:
-        """Group each task that the user added to `queues` with its follow-up tasks, oldest first."""
+        """Return a `Chain` (a task and its follow-ups) for each user-added task in `queues`, oldest first."""
         found: dict[str, Chain[M]] = {}  # by the deciding task
         counted: set[str] = set()
         for task in self.members.values():  # a task precedes those that continue it
@@ -131,7 +131,10 @@ class Snapshot(Generic[M]):
         return (Status.TO_DO, "") if again is None or again in chain.tasks else self._follow(chain, again)
 
     def _latest(self, task: M, passed: list[M]) -> M:
-        """Return the latest requeue of `task`, or `task` itself. Append each task visited to `passed`."""
+        """Return the newest task that replaced `task` through requeuing, or else `task` itself.
+
+        Each task visited on the way is appended to `passed`.
+        """
         passed.append(task)
         while task.requeued_as is not None and task.requeued_as in self.members:
             task = self.members[task.requeued_as]

@@ -41,9 +41,10 @@ class Details(Struct, frozen=True):
 
 
 def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Details:
-    """Return the swarm board's detailed view of a task, given its id or the id of a related task.
+    """Return the detailed view of a task on the swarm's kanban board.
 
-    Raise `NotFound` if the task is not on the board.
+    The request may also name one of the task's retries or merge tasks. Raise `NotFound` if the task is not on
+    the board.
     """
     loader, row = Loader(tx, caller), tasks.readable_task(tx, caller, request.task_id)
     loader.add([row])
@@ -55,7 +56,10 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
         None,
     )
     if chain is None:
-        raise NotFound("this task is not on the swarm board, which shows only the tasks of a swarm")
+        raise NotFound(
+            "this task is not on the swarm board, which shows only the tasks that `tessera swarm` runs. "
+            "Look for it on its queue's page instead"
+        )
     maker, first = CardMaker(loader, stages, [chain]), chain.tasks[0]
     (card,) = maker.cards([(chain, stages.position(chain))])
     outputs = by_serial(tx, "last_outputs", [each for each in chain.tasks if each.row.state == DONE][-1:])

@@ -25,9 +25,9 @@ _NO_SERIAL: Final = 2**53
 
 
 class Step(Struct, eq=False):
-    """An agent's task or a merge task, as loaded for the swarm board.
+    """One stored task behind a card on the kanban board: an agent's task or a merge task.
 
-    `queue` and `state` are the names for the numeric codes in `row`.
+    This is unrelated to durable steps. `queue` and `state` are the names for the numeric codes in `row`.
     """
 
     row: TaskRow
@@ -42,8 +42,8 @@ class Step(Struct, eq=False):
 def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
     """Return the names of the swarm queues that the caller may read.
 
-    A swarm's queue, such as "work", is recognized by its merge queue, "work.landing". The caller must be able
-    to read both.
+    A queue such as "work" belongs to a swarm if its merge queue, "work.landing", also exists. The caller must
+    be able to read both.
     """
     queues = tasks.visible_queues(tx, caller)
     return with_landings(
@@ -52,7 +52,7 @@ def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
 
 
 def by_serial(tx: Transaction, statement: str, steps: Iterable[Step], **params: Any) -> dict[int, Any]:
-    """Run a SQL statement for the given tasks, and return its rows by `serial` (internal task id).
+    """Run a SQL statement for the tasks in `steps`, and return its rows by `serial` (internal task id).
 
     The statement must return at most one row per task.
     """
@@ -81,7 +81,7 @@ class Loader:
     def add_queues(self, queues: list[str]) -> bool:
         """Load the tasks in `queues`, up to `TASKS_MAX` per state. Return False if any were left out.
 
-        The limit keeps the oldest unfinished tasks and the newest finished tasks.
+        If there are too many, the oldest unfinished tasks and the newest finished tasks are loaded.
         """
         own = [number for number, name in self._names.items() if name in queues]
         landings = [
@@ -104,7 +104,7 @@ class Loader:
         return is_complete
 
     def add(self, rows: Iterable[TaskRow]) -> None:
-        """Load the tasks in `rows`, and all earlier and later tasks for the same work, such as merges."""
+        """Load the tasks in `rows`, with their original tasks, retries and merge tasks."""
         while new := self._keep(rows):
             requeued = [step.row.serial for step in new if step.row.state in FAILED or step.row.requeued_from]
             self._lineages.load(requeued)
@@ -117,9 +117,10 @@ class Loader:
             ]
 
     def chains(self) -> list[Chain[Step]]:
-        """Group the loaded tasks so that each original is with its retries and merges, oldest first.
+        """Return one group per user-added task, holding the task, its retries and its merge tasks.
 
-        A group is left out if the caller's API key does not permit the original task's kind.
+        The oldest group comes first. A group is left out if the caller's API key does not permit the original
+        task's kind.
         """
         for serial, step in self.steps.items():
             current = self.steps.get(self._lineages.current(serial), step)

@@ -16,17 +16,19 @@ _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
 
 
 def original_id(task_id: str) -> str:
-    """Strip the prefixes from a follow-up task's id: "land:again2:fix" gives "fix".
+    """Return the id of the user's original task, given the id of a merge or rework task.
 
-    A very long original id is hashed when a prefix is added, so in that case only the hash is returned.
+    Those ids add prefixes to the original id. For example, "land:again2:t_123" gives "t_123". A very long
+    original id is hashed when a prefix is added, so in that case only the hash is returned.
     """
     return _PREFIXES.sub("", task_id)
 
 
 def with_landings(queues: Collection[str]) -> list[str]:
-    """Return the swarm queues among `queues`, sorted.
+    """Return the names in `queues` that have a matching merge queue, sorted.
 
-    A swarm queue, such as "work", is one that has a merge queue, "work.landing".
+    For example, "work" is returned if "work.landing" is also present. These are the queues of `tessera
+    swarm`.
     """
     return sorted(name for name in queues if name + LANDING_QUEUE_SUFFIX in queues)
 
@@ -34,7 +36,8 @@ def with_landings(queues: Collection[str]) -> list[str]:
 def short_title(title: str, brief: Any) -> str:
     """Shorten an auto-generated title to the first line of the text in `brief`, the task's input.
 
-    The store generates a title by joining all the lines of that text. Any other title is returned unchanged.
+    By default, the store makes a title by joining all the lines of that text. A title that the user chose is
+    returned unchanged.
     """
     for text in brief.values() if isinstance(brief, dict) else [brief]:
         if isinstance(text, str) and text.strip():

@@ -31,8 +31,9 @@ _KINDS: Final = {TAG + kind: kind for kind in Kind}
 
 
 def kind_in(text: str, schema: Any) -> Kind | None:
-    """Return the kind of problem if a question is really a blocked task's report, or else None.
+    """Return the kind of problem that a task's question reports, or None for an ordinary question.
 
+    A task that cannot continue, such as after a failed setup command, notifies the user by asking a question.
     `text` is the question, and `schema` is its decoded answer schema.
     """
     comment = schema.get("$comment") if isinstance(schema, dict) else None
@@ -44,10 +45,10 @@ def kind_in(text: str, schema: Any) -> Kind | None:
 
 
 def subject_in(schema: Any) -> str:
-    """Return what a blocked task's problem is about, such as the id of a failed dependency.
+    """Return the subject of the problem that blocks a task, such as the id of a failed dependency.
 
-    `schema` is the answer schema of the question that reports the problem. For a `$comment` of
-    "blocked:dependency t_123", the result is "t_123".
+    A blocked task asks the user a question, and tags the answer's JSON `schema` with a `$comment`. For the
+    comment "blocked:dependency t_123", the result is "t_123".
     """
     return str(schema["$comment"]).partition(" ")[2]
 

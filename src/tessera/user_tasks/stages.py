@@ -50,8 +50,8 @@ FINAL_STAGES: Final = frozenset(_FINAL.values())
 class Ask(Struct, frozen=True):
     """A task's open question.
 
-    A task that cannot continue, for example because its setup command fails, also tells the user through a
-    question. `problem` is set only in that case.
+    Questions are also used to report that a task cannot continue, for example because its setup command
+    fails. `problem` is set only in that case.
     """
 
     question_id: str
@@ -176,7 +176,8 @@ class Stages:
     def _load_dependencies(self) -> None:
         """Load the dependencies of the unfinished tasks.
 
-        A dependency may be a join task, which only bundles further dependencies. A second pass loads those.
+        A dependency may be a join task: a no-op that only waits for other tasks. A second pass loads the
+        dependencies of the join tasks.
         """
         loader = self._loader
         for only_joins in (False, True):

@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class Awaited(StrEnum):
-    """What a pull request is waiting for. Each value is displayed after the words "waiting for"."""
+    """What a pull request is waiting for, worded to complete a status such as "waiting for CI"."""
 
     AGENT = "the agent"
     ANSWER = "an answer"
@@ -67,7 +67,7 @@ class PullRequest(Struct, frozen=True):
 
 
 class Publication(Struct, frozen=True):
-    """The state of a merge that goes through a pull request."""
+    """The progress of an agent's work that is being published as a pull request."""
 
     record: PullRequest = PullRequest()
     waiting_for: str | None = None
@@ -86,16 +86,19 @@ class ReviewState(Struct, frozen=True):
 
 
 class Advance(Struct, frozen=True):
-    """What a merge task saves in its checkpoint when updating the target branch.
+    """The part of a merge task's checkpoint that is saved when it updates the target branch.
 
-    `check` is the check command that passed beforehand.
+    `check` is the command, such as a test suite, that the merged work passed.
     """
 
     check: str | None = None
 
 
 class Checkpoint(Struct, frozen=True):
-    """The progress saved by an agent's task (`program`, `model`) or by a merge task (the other fields)."""
+    """The saved progress of an agent's task or a merge task.
+
+    An agent's task sets `program` and `model`. A merge task sets the other fields.
+    """
 
     program: str = ""
     model: str | None = None

@@ -27,8 +27,8 @@ STEPS_MAX: Final = 5_000
 class AskDetails(Struct, frozen=True):
     """A request for the details of some tasks of a workflow.
 
-    `named` lists the tasks that need a title, and `timed` those that also need a timeline. The tasks must
-    come from a `Workflow` that was loaded for the same caller.
+    Titles are fetched for the tasks in `named`. Titles and timelines are fetched for the tasks in `timed`.
+    The tasks must come from a `Workflow` that was loaded for the same caller.
     """
 
     named: Sequence[Member]
@@ -71,10 +71,10 @@ class History(Struct, frozen=True):
 
 
 def details(tx: Transaction, runtime: Runtime, caller: Caller, request: AskDetails) -> Details:
-    """Return each requested task's title, timeline, and question, error or cancellation reason.
+    """Return the titles, timelines and remarks of the requested tasks.
 
-    A tenant's (workspace) API key gets no titles. Titles can quote a task's input, which such a key may read
-    only while it holds the lease.
+    A remark is the task's question, error or cancellation reason. A caller with a tenant's API key gets no
+    titles, because a title can quote task input that the caller may not read.
     """
     serials = sorted({member.serial for member in (*request.named, *request.timed)})
     remarks = tx.all("workflow_remarks", serials=json_text(serials))

@@ -41,7 +41,7 @@ class Node(Struct, eq=False):
 
     @property
     def is_fold(self) -> bool:
-        """True if the node stands for several tasks."""
+        """True if this node of the workflow diagram stands for several tasks that were collapsed into one."""
         return len(self.members) > 1
 
     @property
@@ -62,7 +62,10 @@ class Node(Struct, eq=False):
 
 
 def fold(members: Sequence[Member]) -> list[Node]:
-    """Return the nodes of a workflow in outline order: each node is followed by its descendants."""
+    """Turn a workflow's tasks into diagram nodes, collapsing groups of sibling tasks into single nodes.
+
+    In the returned list, each node is followed by its descendants.
+    """
     roots: list[Node] = []
     node_of: dict[Member, Node] = {}
     todo: deque[tuple[Node | None, list[Member]]] = deque([(None, [m for m in members if not m.parent])])

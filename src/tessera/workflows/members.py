@@ -1,6 +1,6 @@
 """Load a workflow's tasks, leaving out those that the caller may not see.
 
-If a task was requeued, only the new task is listed.
+Requeuing a task replaces it with a new task. Only the new task is listed.
 """
 
 from __future__ import annotations
@@ -66,7 +66,10 @@ class Member(Struct, eq=False):
 
 
 class Workflow(Struct, frozen=True):
-    """The tasks that are linked to `start`, in the order of their creation."""
+    """The tasks that are connected through parent, child and dependency links, oldest first.
+
+    `start` is the task from which the links were followed.
+    """
 
     start: Member
     members: list[Member]
@@ -90,7 +93,10 @@ def counts(members: Iterable[Member]) -> dict[str, int]:
 
 
 def by_urgency(members: Iterable[Member]) -> list[Member]:
-    """Sort tasks so that the causes of failures come first and finished tasks last."""
+    """Sort tasks by how much attention they need.
+
+    Tasks whose own failure is a root cause come first, and finished tasks come last.
+    """
     ranks = {state: rank for rank, state in enumerate(URGENCY)}
     return sorted(members, key=lambda member: -1 if member.is_cause else ranks[member.state])
 
@@ -133,9 +139,9 @@ def _connected(start: int, rows: list[MemberRow], links: Sequence[Link]) -> list
 
 
 def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Member]:
-    """Build a `Member` for each task row, and return them by `serial` (internal task id).
+    """Convert task rows to workflow members, and return them by `serial` (internal task id).
 
-    A requeued task maps to the `Member` of its latest replacement, which also takes over its cost.
+    A requeued task and its replacements share one `Member`, which has their combined cost.
     """
     by_serial = {
         row.serial: Member(

@@ -32,8 +32,8 @@ class Phase(Struct):
     """One period in a task's timeline: an attempt or a wait, with times in microseconds.
 
     `ended_by` is the type of the event that ended the phase, or empty if the phase continues. `kind` is
-    "unknown" if the period's events were removed, or were not found because the search of the event log is
-    capped.
+    "unknown" if the period's events are unavailable: they were deleted, or the event log is too long to
+    search in full.
     """
 
     kind: str

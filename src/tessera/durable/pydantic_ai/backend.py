@@ -95,8 +95,8 @@ class StepBackend(JournalCallableOperationBackend[None]):
             raise CodeChanged(
                 context.task_id,
                 f"step {label!r} was recorded with different instructions, settings or output type. If the "
-                "task runs this agent several times concurrently, the runs must differ in their prompt or "
-                "deps so that a replay can tell the runs apart",
+                "task runs this agent several times concurrently, a replay may have mixed up the runs. "
+                "To prevent that, the runs must differ in their prompt or deps",
             )
         record_durable_unit(executed=executed)
         return recorded["result"]
@@ -124,7 +124,7 @@ class _WithParameters(CacheIdentity[Any]):
     wrapped: CacheIdentity[Any]
 
     def project(self, params: Any) -> tuple[object, ...]:
-        """Return the operation's usual cache key with `params` inserted as the first item."""
+        """Return the cache key that Pydantic AI computes for `params`, with `params` itself put first."""
         return (params, *self.wrapped.project(params))
 
 

@@ -77,11 +77,11 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
 
     @property
     def in_durable_unit(self) -> bool:
-        """True inside any step, whether the agent or the task's own code started it."""
+        """True while a Tessera step is running. Pydantic AI calls a step a "durable unit"."""
         return running_step.get() is not None
 
     def get_durable_operation_backend(self) -> StepBackend:
-        """Return the backend that runs this agent's operations as steps."""
+        """Return the backend that runs the agent's model requests and tool calls as durable steps."""
         return StepBackend(self.name, self.default_model_id)
 
     def get_default_run_id(self) -> str | None:
@@ -93,18 +93,19 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         return conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
     def get_run_clock(self) -> None:
-        """Record which asyncio task or thread started the agent run, for `wrap_run` to use.
+        """Return None, so that Pydantic AI uses its default clock.
 
-        This Pydantic AI hook is borrowed for the purpose because it runs in the caller's asyncio task, and
-        `wrap_run` does not. It returns None, so the default clock is kept.
+        As a side effect, remember which asyncio task or thread started the agent run. `wrap_run` needs to
+        know, but runs in a different asyncio task.
         """
         if self.in_durable_context:
             _caller.set(groups.calling_branch(task_context()))
 
     async def wrap_run(self, ctx: RunContext[AgentDepsT], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        """Run the agent, keeping its recorded steps apart from those of the task's other agent runs.
+        """Run the agent, and record its steps as one group.
 
-        A replay recognises the run by its prompt, message history and `deps`.
+        If a task runs several agents, a replay tells the runs apart by their prompt, message history and
+        `deps`.
         """
         if not self.in_durable_context:
             return await handler()
@@ -120,7 +121,7 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
                 is_concurrent.reset(token)
 
     async def durable_sleep(self, seconds: float) -> None:
-        """Wait between polls of a batch or background response, without holding a worker."""
+        """Sleep without holding a worker, such as while polling an LLM provider for a batch result."""
         await (asyncio.sleep(seconds) if self.in_durable_unit else task_context().sleep(seconds))
 
     async def handle_deferred_tool_calls(

@@ -48,8 +48,8 @@ def stable(value: Any) -> Any:
 def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
     """Return the hash by which a replay recognises a model request or tool call in an agent run.
 
-    The hash covers the call's position in the run, not its content. The content can change between replays,
-    for example if the instructions include today's date, and that must not repeat the call.
+    The hash covers the call's position in the run, not its content. A replay therefore reuses the recorded
+    result even if the content has changed, such as instructions that include today's date.
     """
     identity: object
     match parameters:

@@ -26,7 +26,7 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return the file's single task. Its acceptance criteria are part of its text."""
+    """Read a Backlog.md task file as a plan with one task, whose text includes the acceptance criteria."""
     return _plan([(document.file, document.lines)])
 
 

@@ -16,9 +16,9 @@ _NOTES: Final = ("notes", "references", "links", "see also", "legend", "contents
 
 
 def matches(document: Document) -> bool:
-    """Return True if the file has a list and at most 30 lines of other text.
+    """Return True if the file is essentially a list, with at most 30 lines of other text.
 
-    A list inside an HTML comment also counts.
+    The list may be inside an HTML comment.
     """
     return (bool(document.entries) or document.has_commented_list) and len(
         _prose(document)

@@ -14,8 +14,8 @@ NAME: Final = "checklist"
 def matches(document: Document) -> bool:
     """Return True if the file has at least one open or checked checkbox.
 
-    The exception is a plain text file with one task per line, where `[x]` only marks the finished lines. The
-    `lines` format handles those.
+    Return False for a plain text file with one task per line, in which `[x]` only marks the finished lines.
+    Such a file belongs to the `lines` format.
     """
     if all(entry.mark and not entry.marker for entry in document.boxes) and _has_plain_lines(document):
         return False

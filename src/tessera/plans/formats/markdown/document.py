@@ -1,4 +1,4 @@
-"""The parts of a Markdown file that the readers use. Line indexes start at 0."""
+"""A parsed Markdown file, as used by the parsers of the plan formats. Line indexes start at 0."""
 
 from __future__ import annotations
 

@@ -76,7 +76,10 @@ def under_heading(item: Item) -> str | None:
 
 
 def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
-    """Parse each item's id, settings and dependencies from its text, and return the items."""
+    """Fill in each plan item's id, settings and dependencies from its text, and return the items.
+
+    `items` maps each Markdown list entry to the plan item that was made from it.
+    """
     found = list(items.values())
     keys = [references.key_of(item.title) or entry.marker[:-1] or None for entry, item in items.items()]
     counts = Counter(keys)
@@ -111,8 +114,8 @@ def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | Non
 def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: bool = False) -> None:
     """Tell the user about the plain bullets that were ignored because they have no checkbox.
 
-    If they outnumber the tasks, the note is a warning, unless `has_notes` says that the format normally has
-    such bullets. A bullet next to a checkbox always gets a warning.
+    The message is a warning if such bullets outnumber the tasks. Pass `has_notes` to suppress that warning
+    for formats in which plain bullets are normal. A bullet next to a checkbox always gets a warning.
     """
     top = [entry for entry in document.entries if entry.parent is None and (entry.text or entry.lines)]
     ignored = [entry for entry in top if entry not in chosen]

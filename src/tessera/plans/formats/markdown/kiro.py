@@ -32,8 +32,8 @@ def matches(document: Document) -> bool:
 def read(document: Document) -> Plan:
     """Read a Kiro task list into a plan whose tasks run in order.
 
-    A task with subtasks but no description only groups them, and is not work itself. Optional tasks, written
-    `[ ]*`, are skipped.
+    If a task has subtasks and no description, only its subtasks are run. Optional tasks, written `[ ]*`, are
+    skipped.
     """
     found = items.of_boxes(document, lambda mark: None if mark in _UNFINISHED else marks.of_box(mark))
     items.report_ignored(document, found, has_notes=True)

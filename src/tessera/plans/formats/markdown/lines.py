@@ -77,8 +77,9 @@ def read(document: Document) -> Plan:
 def _is_heading(document: Document, section: Section) -> bool:
     """Return True if a section's title is really a heading, and not a task followed by a separator.
 
-    Markdown reads any line above `---` as a heading. Here, the dashes must be about as long as the title.
-    When an underlined heading is accepted, a note for the user is added to `document`.
+    Markdown reads any line above `---` as a heading. This function accepts it as a heading only if the dashes
+    are about as long as the text. It also adds a note for the user to `document` when it accepts an
+    underlined heading.
     """
     if document.lines[section.line].lstrip(" >").startswith("#"):
         return True

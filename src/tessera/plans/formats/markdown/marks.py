@@ -61,7 +61,7 @@ def of_text(text: str) -> str | None:
 
 
 def of_heading(title: str) -> str | None:
-    """Convert a heading such as "Done" or "Out of scope" to a reason to skip the items below it.
+    """Return why the plan items under a heading such as "Done" or "Out of scope" get no task.
 
     Return None for an ordinary heading.
     """
@@ -76,7 +76,10 @@ def of_heading(title: str) -> str | None:
 
 
 def of_status(status: str) -> str | None:
-    """Return why an item with this status is skipped, or None if it is open or the status is unknown."""
+    """Return why a plan item with this `status`, such as "done", gets no task.
+
+    Return None if the status is unknown or means that the item is still open.
+    """
     state = _state(status)
     return None if state == vocabulary.OPEN else state
 

@@ -90,10 +90,10 @@ class _Builder:
                 self.last = self.label = None
 
     def _is_title(self, span: range) -> bool:
-        """Return True if the lines in `span` are really a heading, as Markdown has parsed them.
+        """Return True if the lines in `span`, which Markdown parsed as a heading, were meant as one.
 
-        If a checkbox or a multi-line paragraph is followed by `---`, the dashes are taken to be a separator
-        and not an underline.
+        A checkbox or a multi-line paragraph followed by `---` is not a heading. There, the dashes are a
+        separator and not an underline.
         """
         return len(span) <= 2 and not _LOOSE_BOX.match(self.document.lines[span.start])
 

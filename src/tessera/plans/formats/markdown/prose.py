@@ -10,10 +10,10 @@ from tessera.plans.model import Item
 
 
 def following(document: Document, items: dict[Entry, Item]) -> dict[Entry | Section, list[int]]:
-    """Group the lines that are not part of any task by the list entry that they follow.
+    """Find the loose text that follows each top-level list entry.
 
-    Return a map from each top-level entry to line indexes. Lines before a section's first entry are listed
-    under the section.
+    Loose text is any line that is not part of a task. Return its line indexes, keyed by the preceding entry.
+    Lines before a section's first entry are keyed by the section.
     """
     loose = {section: list(section.prose) for section in document.sections}
     top: dict[Section, list[Entry]] = defaultdict(list)

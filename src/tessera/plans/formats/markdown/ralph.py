@@ -15,9 +15,10 @@ _PHASE: Final = re.compile(r"\W*+(?:phase|stage|milestone|sprint) \d", re.I)
 
 
 def matches(document: Document) -> bool:
-    """Return True if the file looks like the Ralph agent loop's `fix_plan.md`.
+    """Return True if the file looks like a `fix_plan.md` from Ralph, a tool that runs an agent in a loop.
 
-    It must be a checklist with "fix plan" in its name or a heading, or with a "High Priority" heading.
+    The file must be a checklist, and have one of these signs: "fix plan" in the file name, "fix plan" in a
+    heading, or a heading "High Priority".
     """
     names = [marks.words(name) for name in (document.file, *(section.title for section in document.sections))]
     return checklist.matches(document) and any(
@@ -49,9 +50,9 @@ def read(document: Document) -> Plan:
 def _order_phases(phases: dict[tuple[str, ...], list[Item]]) -> list[Item]:
     """Make the items of each phase wait for the previous phase to finish.
 
-    Return the "End of PHASE" markers that were added. Each marker waits for its phase's items, and the next
-    phase waits for the marker. The markers are not the items' parents, because an item with a new parent
-    might not be recognised when the plan is added again.
+    This adds an "End of PHASE" marker for each phase, and returns the markers. Each marker waits for its
+    phase's items, and the next phase waits for the marker. The markers are not made the items' parents,
+    because that would change the items' task ids.
     """
     ends: list[Item] = []
     for headings, members in phases.items():

@@ -1,7 +1,7 @@
 """The `tasks.md` format of GitHub's spec-kit: `- [ ] T012 [P] [US1] text` under phase headings.
 
-Phases run in order, except that consecutive user stories run concurrently. Within a phase, a task waits for
-the tasks above it, except that consecutive tasks tagged `[P]` (parallel) run concurrently.
+Phases run in order, but consecutive "User Story" phases run concurrently. Within a phase, tasks run in order,
+but consecutive tasks tagged `[P]` (parallel) run concurrently.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return the phases as groups, and their tasks with the dependencies that the file states or implies."""
+    """Read a spec-kit `tasks.md` file into a plan, with one group of tasks for each phase heading."""
     found = items.of_boxes(document)
     items.report_ignored(document, found, has_notes=True)
     reported: set[Section] = set()
@@ -175,8 +175,9 @@ def _task_order(text: str, index: references.Index) -> list[tuple[Item, Item]]:
 def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
     """Make each task of a phase wait for the previous task or batch of parallel (`[P]`) tasks.
 
-    If a parallel batch follows a very large batch, a placeholder item is put between the two, so that each
-    task needs only one dependency. Return the placeholders.
+    If a parallel batch follows a very large batch, every task would need a dependency on every earlier one.
+    To avoid this, a placeholder item waits for the first batch, and the second batch waits for the
+    placeholder. Return the placeholders.
     """
     barriers: list[Item] = []
     before: list[Item] = []

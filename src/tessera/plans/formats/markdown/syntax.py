@@ -1,4 +1,4 @@
-"""The markdown-it parser, configured for block structure only, in linear time."""
+"""A markdown-it parser that reads only block structure, such as headings and lists, in linear time."""
 
 from __future__ import annotations
 
@@ -69,8 +69,8 @@ def _starts_with(state: StateBlock, line: int, prefix: str) -> bool:
 def _comment(state: StateBlock, start: int, end: int, silent: bool) -> bool:
     """Parse an HTML comment as a block, but leave all other HTML as text.
 
-    The standard rule treats everything up to the next blank line as HTML, which would hide a list directly
-    below a `<summary>` tag.
+    By default, markdown-it treats everything from an HTML tag to the next blank line as HTML. That would hide
+    a list directly below a `<summary>` tag.
     """
     return _starts_with(state, start, "<!--") and rules_block.html_block(state, start, end, silent)
 

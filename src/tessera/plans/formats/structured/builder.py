@@ -120,8 +120,9 @@ class Builder:
     def _adjust_state(self, item: Item) -> None:
         """Decide whether `item` gets a task, now that its parent and dependencies are known.
 
-        A "blocked" item normally gets no task. If an unfinished dependency explains the block, it does get
-        one, which waits for that dependency. If an item's parent was cancelled, the item is cancelled too.
+        An item with the status "blocked" normally gets no task. If the item has an unfinished dependency,
+        however, it gets a task that waits for the dependency. If an item's parent was cancelled, the item is
+        cancelled too.
         """
         if item.skipped == vocabulary.BLOCKED and any(
             isinstance(other, Item) and other.skipped not in (DONE, DROPPED) for other in item.after

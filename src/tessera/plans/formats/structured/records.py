@@ -1,4 +1,4 @@
-"""Parse JSON into `Record` objects, which carry a line number and accept fields of any type."""
+"""Parse JSON into `Record` objects, which know their line number and tolerate unexpected types."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ class Row(NamedTuple):
     record: dict[str, str]  # by column name as written
 
     def text(self, *names: str) -> str:
-        """Return the first value in these columns, or "" if they are empty."""
+        """Return the first non-empty value in the columns called `names`, or "" if there is none."""
         return next(iter(self.values_of(*names)), "")
 
     def values_of(self, *names: str) -> list[str]:

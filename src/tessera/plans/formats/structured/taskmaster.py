@@ -18,7 +18,7 @@ _OWN_FIELDS: Final = frozenset({"dependencies", "subtasks", "testStrategy", "det
 
 
 def matches(document: dict[str, Any]) -> bool:
-    """Return True if a JSON object is a Taskmaster `tasks.json` file, in either layout."""
+    """Return True if a JSON object is a Taskmaster `tasks.json` file, with or without tags."""
     tasks = [task for tag in _tags(document).values() for task in tag["tasks"] if isinstance(task, dict)]
     if not tasks:
         return "master" in _tags(document)

@@ -67,7 +67,8 @@ def largest_array(document: Any) -> str | None:
 def refuse_other_data(text: str, file: str, formats: Sequence[str]) -> None:
     """Raise `InvalidRequest` if a file that matched no plan format is CSV, YAML, TOML or XML.
 
-    This keeps each line of the data from becoming a task. The message lists `formats` as the supported ones.
+    Otherwise the file would be read as plain text, with one task per line. The error lists the supported
+    `formats`.
     """
     lines = tables.first_lines(text)
     if not "".join(lines).strip():
