@@ -45,7 +45,7 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
         if not rows:
             raise NotFound(
                 "size: your saved Merkle root dates from before this task was removed, so it does not "
-                "cover the task. Use a later root, or omit `size`"
+                "cover the task: use a later root, or omit `size`"
             )
         peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
         log = replace(log, size=request.size, peaks=peaks)
