@@ -78,6 +78,6 @@ def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> N
     ]
     if wrong:
         raise LedgerDamaged(
-            f"the record of sent message {row.filename} has inconsistent fields: {', '.join(wrong)} "
-            f"(in messages/{row.filename}.json)"
+            f"the record of sent message {row.filename} has inconsistent fields: {', '.join(wrong)}; "
+            f"see messages/{row.filename}.json"
         )
