@@ -163,7 +163,7 @@ class Step:
 
     @contextmanager
     def _running(self) -> Iterator[RunningStep]:
-        """Context manager around the step's function that times it and tracks any exception."""
+        """Context manager that times a step's function and remembers any exception that it raises."""
         execution, call = self._execution, self._call
         execution.check()
         with execution.interrupting():

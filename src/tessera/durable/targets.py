@@ -81,9 +81,9 @@ def are_same(first: Settings | None, second: Settings) -> bool:
 
 
 def is_named_like_declared(target: Target, settings: Settings, queues: Collection[str]) -> bool:
-    """Return True if `target` looks like a schedule that `@app.task` created in one of `queues`.
+    """Return True if `target` is a schedule named like those that `@app.task` creates.
 
-    Such schedules are named "QUEUE.KIND".
+    Such a schedule is named "QUEUE.KIND", where QUEUE is one of `queues`.
     """
     is_candidate = target.form == SCHEDULE and target.queue in queues
     return is_candidate and target.name == f"{target.queue}.{settings['task']['kind']}"

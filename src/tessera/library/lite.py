@@ -337,7 +337,7 @@ class LiteMethods:
 
         Returns:
             How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
-            abandoned (`void`). `verified` counts the claims whose outcome was checked and confirmed.
+            abandoned (`void`). `verified` counts the claims whose pending proof of winning was confirmed.
         """
         return self._call("recover_claims")
 

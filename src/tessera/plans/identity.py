@@ -41,9 +41,10 @@ class Source(Struct, frozen=True, omit_defaults=True):
 
 
 def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
-    """Compute the `Source` (task id, file and title hash) of every item, including finished ones.
+    """Compute a `Source` for every plan item: the task id, file and title hash that identify it.
 
-    If `known_file` is given, it is used as the file name instead of deriving one from the plan's path.
+    Finished items are included. `known_file` overrides the file name, which is otherwise derived from the
+    plan's path.
     """
     name_of, digest_of = cache(_name_of), cache(text_digest)
     sources: dict[Item, Source] = {}

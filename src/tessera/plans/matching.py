@@ -41,7 +41,7 @@ class StoredTasks:
         return task
 
     def is_taken(self, task_id: str) -> bool:
-        """Return True if a task has this id, even in another queue or after retention has removed it."""
+        """Return True if `task_id` is in use in any queue, or was used by a task that has been deleted."""
         if task_id not in self.by_id:
             try:
                 self.by_id[task_id] = self._store.task(task_id, follow=True)

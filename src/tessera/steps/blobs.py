@@ -79,7 +79,8 @@ def find(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
 def keep(tx: Transaction, blob: StepBlobRow) -> None:
     """Stop a blob from expiring, because a step now refers to it.
 
-    This writes, so call it only after the transaction has done all of its reads.
+    This writes to the store. A transaction must do all of its reads before its first write, so call this
+    last.
     """
     if not blob.is_used:
         tx.save("save_step_blob", replace(blob, is_used=1))

@@ -18,7 +18,8 @@ class Block(NamedTuple):
     Attributes:
         entry: The stored entry.
         text: The entry's text, without control characters.
-        about: A label for the step or command that produced the entry. Empty if the previous entries make it
+        about: A label for the step or command that produced the entry. Empty if the previous entry already
+            made it
             obvious.
         continues: True if the text continues the previous entry, as in streamed output.
     """

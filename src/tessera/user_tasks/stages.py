@@ -102,7 +102,7 @@ class Stages:
             self._questions.setdefault(row.serial, []).append(row)
 
     def position(self, chain: Chain[Step]) -> Position:
-        """Return a task's column on the kanban board, with a note on what it is doing or waiting for."""
+        """Return the kanban column of a user's task, with a note on what the task is doing or waiting for."""
         last, row = chain.last, chain.last.row
         if last.state == "cancelled":
             return Position(Stage.CANCELLED, row.updated_at, row.cancel_reason or "")

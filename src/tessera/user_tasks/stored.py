@@ -62,7 +62,7 @@ class PullRequest(Struct, frozen=True):
 
     @property
     def link(self) -> str | None:
-        """The URL if it is an HTTP or HTTPS URL, and otherwise None."""
+        """The pull request's URL, or None unless it is an HTTP or HTTPS URL."""
         return self.url if _WEB_URL.fullmatch(self.url) else None
 
 

@@ -124,7 +124,7 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
 
 
 def _connected(start: int, rows: list[MemberRow], links: Sequence[Link]) -> list[MemberRow]:
-    """Return the tasks in `rows` that are reachable from `start` through other tasks in `rows`."""
+    """Return the tasks in `rows` that are linked to the task `start`, directly or via other `rows`."""
     pairs = [(row.serial, other) for row in rows for other in (row.parent, row.requeued_from) if other]
     neighbors = defaultdict(list)
     for one, other in (*pairs, *((link.waiter, link.prerequisite) for link in links)):

@@ -65,9 +65,9 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
 
 
 def _unordered_steps(document: Document, plan: Plan) -> Place | None:
-    """Detect numbered tasks that have no dependencies, and so would not run in their numbered order.
+    """Detect a numbered list of tasks that has no dependencies to keep the tasks in order.
 
-    Returns the file and line of the first numbered task. Returns None if fewer than two open tasks are
+    Return the file and line of the first numbered task. Return None if fewer than two open tasks are
     numbered, or if any of them has a dependency.
     """
     numbered = {document.place(entry.line) for entry in document.entries if entry.marker[:1].isdigit()}

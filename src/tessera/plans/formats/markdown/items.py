@@ -71,7 +71,7 @@ def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Ite
 
 
 def under_heading(item: Item) -> str | None:
-    """Return a skip reason if `item` is under a heading such as "Done". Otherwise return None."""
+    """Return why `item` gets no task if it is under a heading such as "Done", or else None."""
     return next(filter(None, map(_of_heading, item.headings)), None)
 
 

@@ -41,7 +41,7 @@ def words(text: str) -> str:
 
 
 def of_box(mark: str) -> str | None:
-    """Convert a checkbox's character to a reason to skip the item, such as `DONE` for "x".
+    """Return why a checkbox marked with the character `mark` gets no task, such as `DONE` for "x".
 
     Return None for an empty checkbox.
     """

@@ -189,8 +189,8 @@ class _Builder:
 
 
 def _is_separate(line: str) -> bool:
-    """Return True if an unindented line starts new content, and does not continue the item above.
+    """Return True if an unindented line is an HTML tag or a label such as "Backend:".
 
-    New content is an HTML tag, or a label such as "Backend:".
+    Such a line does not continue the list item above it.
     """
     return line.startswith("<") or bool(_LABEL.fullmatch(line.rstrip()))

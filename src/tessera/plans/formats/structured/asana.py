@@ -74,7 +74,10 @@ def _skipped(builder: Builder, row: Row) -> str | None:
 
 
 def _references(cell: str, names: Set[str]) -> list[str]:
-    """Split a list of ids or names. A name may itself contain a comma."""
+    """Split a CSV cell into the comma-separated task ids or names that it lists.
+
+    A name may itself contain a comma, so `names` gives the known task names.
+    """
     if cell in names:
         return [cell] if cell else []
     return _ID.findall(cell) or [part.strip() for part in cell.split(",") if part.strip()]
