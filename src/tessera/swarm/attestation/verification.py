@@ -195,7 +195,7 @@ def _compare(store: Tessera, receipt: Receipt | None) -> None:
     if receipt is None:
         raise _Invalid(
             "it has no receipt (proof of a submitted result) to compare with the store."
-            " To check only its signature, omit --store"
+            " To check only its signature, omit --store and --receipts"
         )
     kept: list[tuple[int, str | None]]
     try:
