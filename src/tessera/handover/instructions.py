@@ -19,8 +19,8 @@ def set_instructions(
 ) -> Instructions:
     """Set the instructions for a queue's workers, either for all tasks or for one task kind.
 
-    Each worker receives the text once, with its next lease. An empty text removes the instructions. Setting
-    the same text again has no effect.
+    A worker receives the text with its next lease, and again only when the text changes. An empty text
+    removes the instructions. Setting the same text again has no effect.
     """
     grants.require_admin(caller)
     text_sizes.check_text_size(request.text, "text", INSTRUCTIONS_BYTES_MAX)

@@ -33,9 +33,9 @@ Group = TypeVar("Group", bound=GroupRow)
 
 
 class Hold(Struct, frozen=True):
-    """The reason why some tasks cannot start: they must wait for `resource`.
+    """The reason why a task cannot start yet: it must wait for `resource`.
 
-    `mark` says how the blocked tasks want to use the resource, such as `+` (shared) or `!` (exclusive).
+    `mark` is the access that the task needs, such as `+` (shared) or `!` (exclusive).
     """
 
     resource: str
@@ -47,18 +47,18 @@ class Hold(Struct, frozen=True):
     def key(self) -> str:
         """The name of the wait list that the blocked tasks join.
 
-        Usually this is just the resource's name, such as `db`. When a lock is involved, tasks must be
-        unblocked in order, so each access mode has a separate list. For example, tasks in `db*!` wait for
-        exclusive (`!`) access to `db`.
+        Usually this is the resource's name, such as `db`. Waits that involve a lock have their own lists,
+        named resource + `*` + access mode. For example, `db*!` is the list for exclusive (`!`) access to
+        `db`.
         """
         return self.resource if self.mark == TOGETHER and not self.after else f"{self.resource}*{self.mark}"
 
     @property
     def needle(self) -> str:
-        """The text that SQL searches for in the `uses` column to find the blocked tasks.
+        """A substring that SQL searches for to find the tasks that need this resource.
 
-        For example, `,"+db"` finds tasks that need shared access to `db`. The column is a JSON array, so
-        replace its opening `[` with a comma before searching.
+        Each task stores its resources as a JSON array, such as `["+api","+db"]`, where `+` means shared
+        access. The substring for shared access to `db` is `,"+db"`.
         """
         return "," + json_text((INSIDE if self.mark == USED_INSIDE else self.mark) + self.resource)
 
@@ -72,8 +72,8 @@ class Capacity:
     def __init__(self, tx: Transaction, queue: QueueRow, *, claims: SharedResources | None = None) -> None:
         """Load the queue's limits, and the current usage of the queue and of each task kind.
 
-        `claims` caches the usage of cross-queue limits. Pass it when claiming tasks: the rows that are read
-        then stay locked until the transaction ends. Omit it for read-only use.
+        When claiming tasks, pass `claims`, the transaction's cache of cross-queue limits. This object then
+        locks every row that it reads. Omit `claims` for read-only use.
         """
         locking = claims is not None
         self.shared = claims or SharedResources(tx)
@@ -90,12 +90,12 @@ class Capacity:
         self.skipped: list[Hold] = []  # holds that block so many groups that queries filter them out
 
     def read(self, groups: Sequence[GroupRow]) -> list[str]:
-        """Load the usage of the resources that the task groups need.
+        """Load the usage of the resources that the tasks in `groups` need.
 
-        Return the names of the resources that were not loaded before this call.
+        Return the names of the newly loaded resources.
 
-        On PostgreSQL, only the first read waits for locked rows. Later reads skip locked rows, because taking
-        locks out of order could deadlock.
+        On PostgreSQL, another transaction may have locked a resource's row. Only the first call waits for
+        such rows. Later calls leave them unloaded, to avoid a deadlock.
         """
         names = {name for group in groups for _, name in resources.marked(group.uses)}
         new = sorted(name for name in names if ("", name) not in self.usages)
@@ -121,16 +121,16 @@ class Capacity:
     def usage(self, row: LimitStateRow) -> Usage:
         """Return the `Usage` of the resource that `row` describes.
 
-        The caller must already have called `self.shared.read`, which loads the usage in other queues.
+        Load the resource's usage in other queues first, with `self.shared.read`.
         """
         known = self.usages.get(("", row.resource))
         return known or usage_of(self._tx, self.rules, row, self.shared.usages.get(row.resource))
 
     def free(self, groups: Sequence[Group]) -> list[Group]:
-        """Filter `groups` down to the task groups whose next task may start now.
+        """Return the groups of tasks whose next task may start now.
 
-        The caller must already have called `self.read(groups)`. If one resource blocks many of the groups, it
-        is noted in `self.skipped`, so that later queries can leave those groups out.
+        Call `read(groups)` first. A resource that blocks many groups is remembered in `self.skipped`, so that
+        later queries can leave out the tasks that need it.
         """
         holds = [self.hold(group) for group in groups]
         blocking = Counter(hold for hold in holds if hold is not None)
@@ -147,10 +147,9 @@ class Capacity:
         return json_text([(hold.needle, hold.after) for hold in self.skipped]) if self.skipped else None
 
     def hold(self, group: GroupRow) -> Hold | None:
-        """Return the reason why the next task in a task group cannot start, or None if it can.
+        """Return the reason why the next task in `group` cannot start, or None if nothing blocks it.
 
-        Also return None if the group has no ready task. The caller must already have passed `group` to
-        `self.read`.
+        Call `read([group])` first, to load the usage of the task's resources.
         """
         if group.head is None:
             return None
@@ -160,24 +159,21 @@ class Capacity:
         return self._hold(name, mark, NEVER_US, rank) if rank < group.head else None
 
     def last_admitted(self, uses: str) -> str:
-        """Return the sort key of the first task that is waiting to lock a resource in `uses`.
+        """Return the last queue position from which a task may start using the resources in `uses`.
 
-        Tasks that need `uses` and sort after this key must not start, or they would overtake the waiting
-        task. If no task waits for a conflicting lock, return `LAST`, which sorts after every key. This does
-        not check whether the resources are currently free.
+        Tasks must not overtake a task that is waiting to lock one of these resources, so the result is the
+        waiting task's sort key. If no task is waiting, return `LAST`, which sorts after every key.
         """
         return self._first_request(uses)[0]
 
     def opens_at(
         self, targets: Sequence[tuple[str, Target]], tried: Mapping[Target, Usage] | None = None
     ) -> int:
-        """Return the earliest time at which the limits on all of `targets` let a task start.
+        """Return the earliest time at which a task may start, or 0 if it may start now.
 
-        Return 0 if a task may start immediately. `targets` lists what the task would count against (its
-        queue, its kind and its resources), each with an access mode such as shared or exclusive.
-
-        To ask what would happen if more tasks started, pass simulated usage in `tried`. Targets that are
-        missing from `tried` use their real usage.
+        Args:
+            targets: The task's queue, kind and resources, each with an access mode (shared or exclusive).
+            tried: Simulated usage that overrides the real usage, to test whether one more task would fit.
         """
         latest = 0
         for mark, target in targets:
@@ -208,25 +204,23 @@ class Capacity:
         return hold
 
     def _hold(self, name: str, mark: str, until: int, after: str = "") -> Hold:
-        """Build a `Hold`, the record of why tasks must wait for the resource `name`.
-
-        A lock on a parent such as `src` blocks every use of `src/api`, whether shared or exclusive. In that
-        case both kinds of task get the same `Hold`.
-        """
+        """Build a `Hold`, which records that a task must wait for the resource `name`."""
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:
         """Return True if SQL can safely filter out the tasks that `hold` blocks.
 
-        The SQL filter cannot tell whether a task locks a child resource or only shares it. That sometimes
-        matters: pausing `src` blocks a task that locks `src/api`, but not a task that shares `src/api`.
+        Return False if the tasks are waiting to lock something under the resource, such as `src/api` under
+        `src`. The SQL filter would also match tasks that only share `src/api`, and those may be able to
+        start.
         """
         return hold.mark != INSIDE
 
 
 def used_by(uses: str) -> list[tuple[str, Target]]:
-    """Decode a task's `uses` column into an `(access mode, (kind, resource))` pair per resource.
+    """List the resources in a task's `uses` column, as keys for looking up their limits.
 
-    The kind is always empty. It is there to match the keys of `Capacity.usages`.
+    For example, shared (`+`) use of `db` gives `[("+", ("", "db"))]`. The empty string stands for "no task
+    kind".
     """
     return [(mark, ("", name)) for mark, name in resources.marked(uses)]

@@ -93,7 +93,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 
 
 def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: PauseStarts) -> PausedStarts:
-    """Temporarily stop tasks from starting: a whole queue, one kind, or those that use a resource.
+    """Temporarily stop a queue's tasks from starting, optionally only for one kind or resource.
 
     Use this when a provider reports a rate limit. Existing leases continue. Only an admin key can shorten a
     pause, or end it with `seconds` set to 0. For other keys, a shorter pause has no effect. If the resource
@@ -144,8 +144,8 @@ def check_pause_length(caller: Caller, seconds: float) -> None:
 def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
     """Choose what to pause when a worker releases a task and asks for a pause.
 
-    Pause `resource` if it is given. Otherwise pause the resources that the task uses without locking them. If
-    there are none, pause the task's kind. Each target is returned as `("", resource)` or `(kind, "")`.
+    The first of these that exists is chosen: `resource`, the task's non-exclusive resources, or the task's
+    kind. Each target is returned as `("", resource)` or `(kind, "")`.
     """
     shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
     return [("", name) for name in shared] or [(task.kind, "")]
@@ -243,7 +243,7 @@ def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits
     """Get a queue's limits and current usage.
 
     Usage is reported for the whole queue, for each task kind, and for each resource that tasks use. The
-    resources are paginated, and the rest is on the first page.
+    resources are paginated. The usage of the queue and its kinds appears only on the first page.
     """
     queue = _queue(tx, caller, request.queue)
     rules = Rules(tx, queue.queue)
@@ -295,4 +295,4 @@ def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 
 def _check_single_target(kind: str | None, resource: str | None) -> None:
     if kind is not None and resource is not None:
-        raise InvalidRequest("resource: cannot be combined with the `kind` field")
+        raise InvalidRequest("resource: specify either `resource` or `kind`, not both")

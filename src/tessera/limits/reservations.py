@@ -1,10 +1,10 @@
 """Prevent starvation of tasks that need an exclusive lock.
 
-A ready task reserves each lock that it needs by storing a *lock request*. Tasks that come later in claim
-order cannot start if they would conflict with that lock.
+A task that is waiting for a lock reserves it by storing a *lock request*. Tasks further back in the queue
+then cannot take the resource first.
 
-A request only counts while the task has a chance to run: the task must not be paused, and some worker must be
-asking for tasks like it. Otherwise the task could block others forever.
+A reservation is ignored while the task is paused, or while no worker is polling for tasks of its kind.
+Otherwise a task that never runs could block others forever.
 
 Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
 """
@@ -81,7 +81,7 @@ def priority_rank(priority: int) -> str:
 
 
 def in_parts(items: Sequence[object]) -> Iterable[str]:
-    """Split a list into JSON arrays that each fit into one statement."""
+    """Split a list into JSON arrays, each small enough to be one SQL parameter."""
     size = NAMES_PER_STATEMENT_MAX
     return (json_text(items[first : first + size]) for first in range(0, len(items), size))
 
@@ -105,10 +105,10 @@ class Reservations:
         self._first: dict[str, str] = {}  # by marked resource
 
     def note_claim(self, lanes: Collection[int]) -> None:
-        """Record that a worker is asking for the types of task in `lanes`.
+        """Record that a worker is polling for the tasks in `lanes`.
 
-        A lane is a queue's tasks with the same kind and allowed side effects. Tasks can reserve locks only
-        while workers are asking for their lane, so that a task that nobody runs cannot block others.
+        A lane is the set of a queue's tasks that have the same kind and effect class. A task can reserve a
+        lock only while workers poll its lane. Otherwise a task that never runs could block others.
         """
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
@@ -128,18 +128,18 @@ class Reservations:
     def first(self, mark: str, name: str) -> str:
         """Return the sort key of the first task that is waiting to lock the resource `name`.
 
-        Only locks that conflict with the access mode `mark` (shared or exclusive, for example) count. If
-        there are none, return `LAST`, which sorts after every key. The caller must already have passed
-        `(mark, name)` to `self.read`.
+        `mark` is the access that the caller wants, such as `+` (shared) or `!` (exclusive). Only locks that
+        conflict with that access count. If no task is waiting, return `LAST`, which sorts after every key.
+        Load the resource with `read` first.
         """
         return (
             min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
         )
 
     def write(self) -> None:
-        """Save the fact that workers are still asking for the tasks that hold reservations.
+        """Renew the lock reservations of the tasks that this transaction's workers could run.
 
-        This keeps the reservations in force. They expire if no worker asks for those tasks.
+        A waiting task's reservation expires unless workers keep polling for tasks of its kind.
         """
         due = self._tx.now + CLAIM_RECORD_US
         for lane in self._requesting:
@@ -161,7 +161,7 @@ class Reservations:
 def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
     """Add `tasks` to the wait list of each exclusive lock that they need.
 
-    The tasks must be claimable and already saved in the database.
+    The tasks must already be saved in the database, in the `ready` state and with no start delay.
     """
     requests = [(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]
     for part in in_parts(requests):
@@ -169,15 +169,15 @@ def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
 
 
 def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
-    """Remove newly leased tasks from the wait lists of the locks that they now hold."""
+    """Stop `tasks` from waiting for their locks, now that they are leased and hold the locks."""
     if requests := [_Request(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]:
         tx.save_any("remove_lock_requests", requests)
 
 
 def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
-    """Take `tasks` off the wait lists for exclusive locks, and unblock the tasks behind them.
+    """Cancel the lock reservations of `tasks`, and unblock the tasks that were waiting behind them.
 
-    Call this before ending or editing ready tasks.
+    Call this before ending or editing tasks that are still queued.
     """
     locked: dict[int, set[str]] = {}
     for task in tasks:
@@ -196,10 +196,10 @@ def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
 
 
 def recheck(tx: Transaction, queue: int) -> None:
-    """Mark the queue's tasks that wait for locks to be rechecked during the next claim.
+    """Make the queue's next claim recheck every task that is waiting for a lock.
 
-    Call this when a task at the front of a wait list may have lost its reservation, for example because it
-    was paused. The tasks behind it may now be able to start.
+    Call this when the first task in line for a lock may have lost its place, for example because it was
+    paused. The tasks behind it may now be able to start.
     """
     tx.save_any("recheck_lines", [Moment(queue, tx.now)])
     tx.alarm(queue, tx.now)
@@ -207,10 +207,10 @@ def recheck(tx: Transaction, queue: int) -> None:
 
 
 def recheck_from(tx: Transaction, queue: int, other: int) -> None:
-    """Schedule a recheck of the tasks that wait for locks in `queue`, after a change in `other`.
+    """Schedule a recheck of the tasks in `queue` that are waiting for a lock.
 
-    The recheck runs in a later transaction, because updating both queues in this one could deadlock on
-    PostgreSQL.
+    Call this when a resource that both queues use is paused or resumed in the queue `other`. The recheck runs
+    in a later transaction, because updating both queues in one could deadlock on PostgreSQL.
     """
     tx.write("note_lane_claimed", queue=queue, resource=f"{LANE}queue {other}", due=tx.now)
     tx.alarm(queue, tx.now)
@@ -224,10 +224,9 @@ def _locks(task: Requesting) -> list[tuple[str, str]]:
 
 
 def _conflicting(mark: str, name: str) -> tuple[str, ...]:
-    """Return the lock requests that conflict with using resource `name` in access mode `mark`.
+    """Return the keys of the lock requests that would block access to the resource `name`.
 
-    Each result is a resource name with a one-character prefix. Any use of `src` conflicts with `!src`, a
-    request to lock `src` itself. Locking `src` also conflicts with `/src`, a request to lock something under
-    it, such as `src/api`.
+    Any access to `src` is blocked by a request to lock `src` (key `!src`). Exclusive access (`mark` is
+    `ALONE`) is also blocked by a request to lock a child such as `src/api` (key `/src`).
     """
     return (ALONE + name, INSIDE + name) if mark == ALONE else (ALONE + name,)

@@ -9,8 +9,8 @@ from tessera.queue.rows import ReadyRow
 class GroupedRow(ReadyRow, frozen=True):
     """A candidate task for a claim, with the current usage of the resources that it needs.
 
-    Tasks that need resources (such as `account:acme`) are stored in groups. `task_group` is this task's
-    group.
+    Tasks that need the same resources (such as `account:acme`) are grouped, so that limits are checked once
+    per group. `task_group` is the id of this task's group.
     """
 
     task_group: int
@@ -39,10 +39,9 @@ class WaitingGroup(GroupRow, frozen=True):
 
 
 class NamedRank(Row, frozen=True):
-    """The rank (position in claim order) of the first task that is waiting for a resource.
+    """The name of a resource's wait list, with the sort key of the first task on that list.
 
-    `name` identifies the wait list: a resource name, possibly combined with an access mode. `rank` is None if
-    no task is waiting.
+    `rank` is the sort key, or None if no task is waiting.
     """
 
     name: str
@@ -50,7 +49,7 @@ class NamedRank(Row, frozen=True):
 
 
 class LaneRow(Row, frozen=True):
-    """A lane: the tasks in a queue that have the same kind and allowed side effects.
+    """A lane: the tasks in a queue that have the same kind and the same effect class.
 
     Workers filter tasks by these two properties, so a worker accepts either a whole lane or none of it.
     """
@@ -65,7 +64,8 @@ class LaneRow(Row, frozen=True):
 class LimitStateRow(Row, frozen=True, array_like=True):
     """The counters and pause state that enforce a limit on a queue, a task kind or a resource.
 
-    `resource` is a name such as `account:acme`. It is empty in the row of a task kind or a queue.
+    A resource's row sets `resource`, such as `account:acme`. A task kind's row sets `kind`. In the row for
+    the whole queue, both are empty.
     """
 
     queue: int

@@ -43,7 +43,10 @@ UNLIMITED = Rule("", "", None, None)
 
 
 def recent_starts(started: str, now: int) -> Starts:
-    """Decode a `started` column into (time, tasks started) pairs for the past 60 seconds."""
+    """Parse a rate limit's JSON log of task starts, and return the entries of the past minute.
+
+    Each entry is a (time, number of tasks) pair.
+    """
     return [(at, tasks) for at, tasks in _STARTS.decode(started) if now < at + MINUTE_US]
 
 
@@ -96,6 +99,6 @@ class SharedRules:
         return self._text != "[]"
 
     def of(self, resource: str) -> Rule | None:
-        """Return the shared limit on a resource, or None if the resource is not shared."""
+        """Return the limit that applies to `resource` across all queues, or None if there is none."""
         rule = _rule(self._text, "", resource)
         return None if rule is UNLIMITED else rule

@@ -35,9 +35,9 @@ def define_shared_limit(
 ) -> SharedLimit:
     """Make a resource's concurrency limit, rate limit and pauses apply across all queues.
 
-    You can omit both `at_once` and `per_minute`. The only effect is then that pausing the resource in one
-    queue pauses it in all queues. Existing leases continue, and count towards the limit. Each queue's own
-    limits apply as well. Repeating a definition changes nothing.
+    If you omit both `at_once` and `per_minute`, only pauses are shared: pausing the resource in one queue
+    pauses it in all queues. Existing leases continue, and count towards the limit. Each queue's own limits
+    apply as well. Repeating a definition changes nothing.
     """
     _require_admin_of_all_queues(caller)
     row = SharedLimitRow(request.resource, request.at_once, request.per_minute)
@@ -97,7 +97,7 @@ def shared_limits(
 
 
 def matching_limits(tx: Transaction, queue: int) -> list[SharedLimit]:
-    """Return the cross-queue limits that affect `queue`, judging by the resources it has used."""
+    """Return the cross-queue limits on the resources that tasks in `queue` have used."""
     return [shown(row) for row in tx.all("shared_limits_of_queue", queue=queue, last=chr(sys.maxunicode))]
 
 
@@ -120,9 +120,10 @@ def _used(name: str, usage: SharedUsage, now: int) -> InUse:
 
 
 def _affected_queues(tx: Transaction) -> list[int]:
-    """Lock the cross-queue limits, then return the queues that have limits or use resources.
+    """Return the queues that a change to a cross-queue limit could affect.
 
-    Taking the lock waits for running claims to finish.
+    These are all the queues that have limit checks turned on. This also takes the database lock on
+    cross-queue limits, and so waits for running claims to finish.
     """
     shared_usage.lock(tx)
     return [queue.queue for queue in tx.all("all_queues") if queue.limited]

@@ -1,10 +1,9 @@
-"""Track the resources whose limits apply across all queues, and share them fairly between queues.
+"""Enforce the resource limits that apply across all queues.
 
-When such a resource is at its limit, the queues that need it go on a wait list and take turns.
+Each queue counts its own use of a resource, and this module adds up the counts. Claims run one at a time
+under a database lock, so that together they cannot exceed a limit.
 
-A shared resource has no counters of its own. Its usage is the sum of its rows in `limit_states`, one for each
-queue. Pausing it in one queue pauses it in all. Claims take a database lock and run one at a time, so that
-two of them cannot both take the last free slot.
+When a resource is at its limit, the queues that need it take turns, longest wait first.
 
 Why: docs/decisions/limits.md#a-shared-limit-adds-up-the-queues-counters
 """
@@ -32,9 +31,9 @@ _ASKED_REFRESH_US: Final = 30 * SECOND_US  # a more recent `asked_at` is not rew
 
 
 class Turn(Struct, frozen=True, array_like=True, order=True):
-    """An entry in the wait list of a resource that several queues compete for.
+    """One queue's place in line for a resource that several queues compete for.
 
-    There is one entry per waiting queue. The longest wait sorts first.
+    The queue that has waited longest sorts first.
     """
 
     since: int
@@ -69,10 +68,10 @@ class SharedUsage:
         return copy(self)  # `start` replaces the attributes that it changes
 
     def update(self, row: LimitStateRow) -> None:
-        """Correct the total number of leases, using a newer `row` for one of the queues.
+        """Replace one queue's counters with the newer `row`, and adjust the total for all queues.
 
-        On PostgreSQL, a lease may have ended since this object was loaded. With the old total, tasks would be
-        left waiting for a lease that has already ended.
+        This is needed on PostgreSQL, where a concurrent transaction can end a lease after the counters were
+        loaded.
         """
         if (old := self.rows.get(row.queue)) is not None:
             self.leased += row.leased + row.alone - old.leased - old.alone
@@ -89,9 +88,9 @@ class SharedUsage:
     def opens_at(self, queue: int, mark: str, now: int) -> int:
         """Return the earliest time at which `queue` can start another task that uses the resource.
 
-        `mark` says whether the task needs shared or exclusive access. Return 0 if the task may start now.
-        Return `NEVER_US` if the time is unknown, because a lease must end first or it is another queue's
-        turn.
+        Return 0 if the task may start now. Return `NEVER_US` (time unknown) if a lease must end first, or if
+        other queues are ahead in line. `mark` is the task's access mode, such as `+` (shared) or `!`
+        (exclusive).
         """
         if mark == USED_INSIDE:
             return 0
@@ -107,7 +106,10 @@ class SharedUsage:
         return NEVER_US if ahead >= self._free_slots(now) else 0
 
     def start(self, queue: int, now: int) -> None:
-        """Count a task in `queue` as started, and take `queue` off this resource's wait list."""
+        """Count a task in `queue` as started.
+
+        Queues take turns using the resource, so `queue` also gives up its place in line.
+        """
         self.leased += 1
         self.started_in += (queue,)
         self._starts = [*self._starts, (now, 1)]
@@ -121,10 +123,10 @@ class SharedUsage:
         self.turns = sorted([*others, Turn(since, queue, asked_at, turn.ends_at)])
 
     def timed_turns(self, now: int) -> list[Turn]:
-        """Return this resource's wait list, with a deadline for each queue whose turn has come.
+        """Return the line of queues that are waiting for this resource, with updated deadlines.
 
-        Once a slot is free for a queue, the queue has `SHARED_TURN_SECONDS` to start a task, or it loses its
-        turn.
+        Once the resource has capacity for a waiting queue, that queue must start a task within
+        `SHARED_TURN_SECONDS` or lose its place.
         """
         free, ends_at = self._free_slots(now), now + SHARED_TURN_SECONDS * SECOND_US
         return [
@@ -149,9 +151,9 @@ class SharedResources:
     ) -> None:
         """Create an empty cache.
 
-        When claiming tasks, pass `require_current`, a function that raises `Overdue` if a queue has an
-        expired lease. Omit it for read-only use: the usage is then reported without regard to which queue's
-        turn it is.
+        Pass `require_current` when claiming tasks, and omit it for read-only use. It is called for each queue
+        that is using a fully occupied resource, and must raise `Overdue` if that queue has expired leases to
+        clean up.
         """
         self._tx = tx
         self._require_current = require_current
@@ -180,14 +182,12 @@ class SharedResources:
                 self._require_current(tx, tx.one("queue_numbered", queue=queue))
 
     def wait(self, queue: int, blocking: Iterable[str], needed: Iterable[str]) -> None:
-        """Add `queue` to the wait list of each resource in `blocking`.
+        """Put `queue` in line for each resource in `blocking`.
 
-        `needed` lists all the resources that the blocked task needs. If `queue` already waits for any of
-        them, its earliest timestamp is reused. Otherwise two queues could each be first on one list and wait
-        for each other.
+        `needed` lists all the resources that the blocked task needs. The queue gets the same seniority in all
+        of their lines, so that two queues cannot each be first in one line and block each other.
 
-        A queue that has just started a task on a resource does not join that resource's list, because its
-        workers may all be busy now.
+        A resource is skipped if `queue` has already started a task on it in this transaction.
         """
         turns = [turn for name in needed if name in self.usages for turn in self.usages[name].turns]
         last = max([self._tx.now, *(turn.since + 1 for turn in turns)])
@@ -199,7 +199,8 @@ class SharedResources:
     def last_asked_at(self, queue: int) -> int:
         """Return the last time that a claim in `queue` was blocked by a cross-queue limit.
 
-        Return 0 if `queue` is not waiting for any of the resources loaded so far.
+        Only the resources that were passed to `read` are considered. Return 0 if `queue` is not waiting for
+        any of them.
         """
         turns = (turn for name in self._stored for turn in self._turns(name))
         return max((turn.asked_at for turn in turns if turn.queue == queue), default=0)
@@ -218,7 +219,7 @@ class SharedResources:
 
 
 def apply_to(tx: Transaction, queues: Iterable[QueueRow | None]) -> bool:
-    """Return True if tasks in one of the queues may use a shared resource."""
+    """Return True if a cross-queue limit might apply to tasks in any of the `queues`."""
     return any(queue is not None and queue.limited for queue in queues) and bool(SharedRules(tx))
 
 

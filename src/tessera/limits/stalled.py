@@ -26,10 +26,10 @@ ACTIVITY: Final = frozenset(
 
 
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return the time at which a queue began to look idle, or None if no task is claimable.
+    """Return the time since which a queue has had claimable tasks but no worker heartbeat.
 
-    A queue looks idle while it has a claimable task and no worker sends a heartbeat. Before reporting a
-    stall, the caller must also check for other recent activity, such as claims.
+    Return None if no task is claimable. Before reporting a stall, the caller must also check for other recent
+    activity, such as claims.
     """
     since = _claimable_since(tx, queue, health)
     return None if since is None else max(since, _last_heartbeat(tx, queue, health))

@@ -1,11 +1,8 @@
 """Find the tasks that may start now in a queue that has limits or locks.
 
-Tasks with the same priority and requirements form a *task group*, and are checked together. When a group is
-blocked, it is *closed*, so that claims skip it. It is *reopened* when it may be able to start again.
-
-A closed group is on a wait list, which is named in the group's `held` column. Usually the list is named after
-a resource, such as `db`. Lists that involve locks are served in order, and their names add the access mode:
-`db*!` is the list for exclusive (`!`) access to `db`.
+Tasks with the same priority and requirements form a *task group*, and are checked together. A blocked group
+is *closed*: it is put on the wait list of the resource that it needs, and claims skip it. The group is
+*reopened* when the resource has capacity again.
 
 Why: docs/decisions/limits.md
 """
@@ -42,12 +39,12 @@ _SCANS_MAX: Final = 3  # scans to fill a batch, once at least one task is found
 
 
 class GroupUpdate(Struct, frozen=True):
-    """The changes that a claim makes to a task group (similar tasks that need the same resources).
+    """The changes that a claim makes to a group of tasks that need the same resources.
 
     Attributes:
-        turn: The current time if a task was claimed from the group, otherwise None. Groups are served
-            round-robin, oldest `turn` first.
-        held: The name of the wait list that the group joins, such as `db`. None if the group is not blocked.
+        turn: The time at which the claim took a task from the group, or None if it took none. The group
+            that was served longest ago goes next.
+        held: The resource that now blocks the group, as a wait list name such as `db`. None if not blocked.
     """
 
     task_group: int
@@ -63,7 +60,7 @@ class Start(Struct, frozen=True):
     uses: Sequence[Used] = ()
 
     def write(self, tx: Transaction) -> None:
-        """Save the fact that the task has started using its resources."""
+        """Add `self.task` to the usage counters of its resources in the database."""
         if self.group is not None:
             tx.save("mark_group", self.group)
         for use in self.uses:
@@ -75,9 +72,9 @@ class Start(Struct, frozen=True):
 def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | None:
     """Find the next task to start, using as few queries as possible.
 
-    This is a fast path that checks only the queue's own resource limits. Do not use it if the queue has a
-    queue-wide, per-kind or cross-queue limit. Return None if the fast path cannot decide, in which case the
-    caller must run the full search.
+    This fast path checks only per-resource limits. Do not use it if there is a limit on the whole queue, on a
+    task kind, or across queues. Return None if the fast path cannot decide, in which case the caller must run
+    the full search.
     """
     kinds, effects = filters
     lanes = tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
@@ -115,17 +112,17 @@ def _start(tx: Transaction, queue: QueueRow, task: GroupedRow) -> Start | None:
 
 
 class Scan(Struct, frozen=True):
-    """The candidate tasks that one search of a queue found, and how far the search got.
+    """The result of a partial search for claimable tasks.
 
-    Tasks that need the same resources are stored in groups. A search reads the first few tasks of the first
-    few groups.
+    Tasks that need the same resources form a group. To stay fast, a search reads only the first few tasks of
+    the first few groups.
 
     Attributes:
-        tasks: The tasks found, in claim order.
-        depth: The maximum number of groups to read.
+        tasks: The tasks found, in the order in which to claim them.
+        depth: How many groups the search was allowed to read.
         whole: True if the search reached every group.
-        cut: For each group that was only partly read, the last task that was read.
-        floor: The highest priority that a task can have in the groups that were not reached.
+        cut: The last task read from each group that may have more tasks.
+        floor: The highest priority that a task in an unread group can have.
     """
 
     tasks: list[TaskRow]
@@ -136,13 +133,13 @@ class Scan(Struct, frozen=True):
 
 
 class Reopening(Struct, frozen=True):
-    """A pending update that takes tasks off a wait list, so that claims consider them again.
+    """A pending database update that unblocks tasks that were waiting for a resource.
 
     Attributes:
-        key: The name of the wait list, such as `db`.
-        rank: For an ordered wait list, the sort key of the last task to unblock.
-        lanes: A JSON array of lane ids, to unblock only certain types of task. None for all types.
-        limit: The maximum number of task groups to unblock.
+        key: The name of the resource's wait list, such as `db`.
+        rank: If the tasks are waiting for a lock, the sort key of the last task to unblock.
+        lanes: A filter on task kind and effect class, as a JSON array of ids. None matches all tasks.
+        limit: The batch size, counted in groups of similar tasks.
     """
 
     queue: int
@@ -152,12 +149,12 @@ class Reopening(Struct, frozen=True):
     limit: int = GROUPS_RECHECKED
 
     def write(self, tx: Transaction) -> None:
-        """Take the selected tasks off their wait list, so that claims consider them again."""
+        """Unblock the tasks on the wait list `self.key`, so that claims consider them again."""
         tx.save_any("reopen_line" if "*" in self.key else "reopen_held", [self])
 
 
 class Closing(Struct, frozen=True):
-    """A pending update that puts blocked tasks on a wait list, so that claims skip them.
+    """A pending database update that hides tasks from claims until a busy resource is free.
 
     Attributes:
         key: The name of the wait list, such as `db`.
@@ -172,9 +169,10 @@ class Closing(Struct, frozen=True):
 
 
 class StartableTasks:
-    """A search for the tasks that may start now. It covers one queue that has limits or locks.
+    """Finds the tasks that may start now, in one queue that has limits or locks.
 
-    Tasks that were claimed earlier in this transaction count as started.
+    An instance lives for one transaction, and counts the tasks claimed in that transaction against the
+    limits.
     """
 
     def __init__(self, tx: Transaction, queue: QueueRow, shared: SharedResources) -> None:
@@ -194,10 +192,10 @@ class StartableTasks:
         self._watched: dict[str, tuple[dict[str, Usage], dict[str, str]]] = {}
 
     def first(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
-        """Return up to `limit` tasks that can all start together. Leave out the tasks in `taken`.
+        """Return up to `limit` tasks that can run at the same time without exceeding the queue's limits.
 
-        When several claims in a transaction have the same `filters`, the database is searched once for all of
-        them. Set `wanted` to the total number of tasks that those claims ask for.
+        The tasks in `taken` are left out. `wanted` is how many tasks to prefetch: the total for all claims in
+        this transaction that have the same `filters`.
         """
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
@@ -227,11 +225,11 @@ class StartableTasks:
         return self._may_start(task, {})
 
     def waits_for_turn(self) -> bool:
-        """Return True if a task is blocked by a shared resource that other queues use too."""
+        """Return True if any task in this queue is waiting for a resource that other queues compete for."""
         return any(blocking for blocking, _ in self._shared_waits())
 
     def take(self, task: TaskRow) -> None:
-        """Count a claimed task as started."""
+        """Count a claimed task against the limits on its queue, kind and resources."""
         self._start(task, self._capacity.usages)
         if task.uses is not None:
             self._served.add(self._group_number(task))
@@ -243,7 +241,7 @@ class StartableTasks:
         return min((at for at in instants if 0 < at < NEVER_US), default=None)
 
     def waits_for_leases(self) -> bool:
-        """Return True if tasks may be waiting for a running task to free a slot or a lock."""
+        """Return True if the end of a lease could unblock a task in this queue."""
         capacity = self._capacity
         if any(
             capacity.opens_at([(TOGETHER, target)]) == NEVER_US for target in capacity.usages if not target[1]
@@ -291,9 +289,9 @@ class StartableTasks:
         capacity.reservations.write()
 
     def _close(self) -> None:
-        """Mark the empty and blocked task groups that this search saw, so that later claims skip them.
+        """Mark the groups of tasks that turned out to be empty or blocked, so that later claims skip them.
 
-        Also move each group that supplied a task to the back of the order, so that groups take turns.
+        Also record which groups had a task claimed, so that other groups go first next time.
         """
         marks, lined_up = [], []
         for number, group in sorted(self._groups.items()):
@@ -316,8 +314,8 @@ class StartableTasks:
     def _next_held(self) -> Iterator[Reopening]:
         """Yield updates that unblock tasks waiting for resources that now have spare capacity.
 
-        Also clear a resource's `more` flag ("tasks may still be waiting") if there is nothing to unblock. The
-        flag stays set while this queue waits for other queues to free the resource.
+        Also update each resource's `more` flag, which tells later claims to check the resource for waiting
+        tasks again.
         """
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
@@ -329,8 +327,8 @@ class StartableTasks:
     def _watch_shared(self, filters: Filters) -> None:
         """Load the usage of the cross-queue resources that this queue's tasks are waiting for.
 
-        Only tasks that match `filters` count. Freeing a resource unblocks tasks in the same queue only, so
-        each claim must check whether another queue has freed one.
+        When another queue frees such a resource, nothing unblocks the tasks in this queue. Each claim must
+        therefore check for itself. Only tasks that match `filters` count.
         """
         tx, capacity, queue = self._tx, self._capacity, self._queue.queue
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -353,20 +351,17 @@ class StartableTasks:
         self._watched[lanes] = usages, self._held(usages, lanes)
 
     def _next_watched(self) -> Iterator[Reopening]:
-        """Yield updates that unblock tasks after another queue has freed a resource that they need.
-
-        Resources in `self._capacity` are left out, because `_next_held` handles those.
-        """
+        """Yield updates that unblock tasks after another queue has freed a resource that they need."""
         for lanes, (usages, first) in self._watched.items():
             for name, usage in usages.items():
                 if ("", name) not in self._capacity.usages:
                     yield from self._admitted(name, usage, first, lanes)
 
     def _shared_waits(self) -> Iterator[tuple[list[str], list[str]]]:
-        """Yield `(blocking, needed)` for each blocked task group, to update cross-queue wait lists.
+        """Yield two lists of resource names for each group of blocked tasks.
 
-        `needed` names all the resources that the group's tasks use. `blocking` names the resources that other
-        queues are keeping from them, and may be empty.
+        The first list has the resources that are unavailable only because other queues compete for them. The
+        second has all the resources that the tasks need.
         """
         if not self._shared.usages:
             return
@@ -384,8 +379,8 @@ class StartableTasks:
     def _scan(self, filters: Filters, depth: int, needed: int) -> Scan:
         """Read the next tasks that a claim could take.
 
-        Read up to `depth` tasks that use no resources. Also read up to `depth` task groups (tasks that need
-        the same resources), with up to `needed` tasks from each.
+        Tasks that need the same resources form a group. `depth` caps the number of groups, and `needed` caps
+        the tasks read from each group. Up to `depth` tasks that need no resources are read as well.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -415,13 +410,14 @@ class StartableTasks:
         return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
 
     def _group_number(self, task: TaskRow) -> int:
-        """Return the id of the task group that `task` belongs to. The group must already be loaded."""
+        """Return the id of the group of similar tasks that contains `task`. The group must be loaded."""
         return self._group_of[task.lane, task.priority, task.uses or ""]
 
     def _free_groups(self, lanes: str, wanted: int) -> list[GroupRow]:
-        """Return up to `wanted` task groups whose next task may start, in claim order.
+        """Return up to `wanted` groups of similar tasks whose first task may start now.
 
-        `lanes` is a JSON array of lane ids, which selects the types of task to search.
+        The groups are in the order in which to serve them. `lanes` filters them by task kind and effect
+        class, and is a JSON array of ids from the `lanes` table.
         """
         capacity, limit = self._capacity, wanted
         while True:
@@ -439,9 +435,10 @@ class StartableTasks:
             limit *= 4
 
     def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
-        """Lock the usage rows of the resources that `groups` need, and return the usable groups.
+        """Lock the counters of the resources that these groups of tasks need.
 
-        A group is left out if another transaction has already locked one of its rows.
+        Return the groups for which locking succeeded. A group is left out if another transaction holds one of
+        the locks.
         """
         usages, queue = self._capacity.usages, self._queue.queue
         names = self._capacity.read(groups)
@@ -462,10 +459,9 @@ class StartableTasks:
         ]
 
     def _held(self, usages: dict[str, Usage], lanes: str | None) -> dict[str, str]:
-        """Return the sort key of the first task on each wait list that can now advance.
+        """Find the first waiting task for each resource in `usages` that has spare capacity again.
 
-        A wait list can advance if its resource in `usages` has spare capacity. The result is keyed by the
-        list's name, such as `db`.
+        Return the tasks' sort keys, keyed by the name of the resource's wait list, such as `db`.
         """
         holds = {hold.key: hold for name, usage in usages.items() for hold in self._lifted_holds(name, usage)}
         if not holds:
@@ -478,9 +474,10 @@ class StartableTasks:
         return first
 
     def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Yield a `Hold` for each wait list of the resource `name` that can now advance.
+        """Yield a `Hold` (a reason to wait) for each type of access that resource `name` now allows.
 
-        A resource has separate wait lists for shared and exclusive access. `Hold.key` is the list's name.
+        For example, a resource may allow shared access but not yet exclusive access. Callers use each `Hold`
+        to find the tasks that no longer need to wait.
         """
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
@@ -492,9 +489,10 @@ class StartableTasks:
     def _admitted(
         self, name: str, usage: Usage, first: dict[str, str], lanes: str | None
     ) -> Iterator[Reopening]:
-        """Yield the updates that unblock tasks waiting for the resource `name`.
+        """Yield the database updates that unblock the tasks waiting for the resource `name`.
 
-        Tasks stay blocked if the resource is still unavailable, or if an earlier task is waiting to lock it.
+        Tasks stay blocked if the resource is still unavailable, or if a task ahead of them has reserved
+        exclusive access to it.
         """
         for hold in self._lifted_holds(name, usage):
             if hold.key in first:
@@ -510,7 +508,7 @@ class StartableTasks:
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
         """Return `(lanes, are_all)`: a JSON array of the lanes to search, and whether that is all of them.
 
-        A lane holds a queue's tasks with the same kind and allowed side effects. A lane is excluded if it
+        A lane is the set of a queue's tasks that have one kind and one effect class. A lane is excluded if it
         does not match `filters`, or if its task kind is paused or at its limit.
         """
         lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
@@ -546,10 +544,10 @@ class StartableTasks:
         return task.uses is None or reservations.rank(task) <= self._capacity.last_admitted(task.uses)
 
     def _targets(self, task: TaskRow) -> list[tuple[str, Target]]:
-        """List what a task counts against: its queue, its kind and each of its resources.
+        """Return the keys of the limits that apply to `task`, each paired with an access mode.
 
-        Each entry has the form `(access mode, (kind, resource))`, with an empty string for a part that does
-        not apply.
+        The key is `("", "")` for the queue, `(kind, "")` for the task's kind, and `("", name)` for a
+        resource. The access mode is a character such as `+` (shared) or `!` (exclusive).
         """
         own = [(TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages]
         return own + used_by(task.uses or "[]")
@@ -571,11 +569,10 @@ class StartableTasks:
         return [task for _, task in sorted(ordered, key=lambda pair: pair[0])]
 
     def _reopen_more(self, filters: Filters, above: int) -> None:
-        """Abort the claim if it skipped tasks that are marked as blocked but could now start.
+        """Restart the claim if it overlooked tasks that are still marked as blocked but could now start.
 
-        Only tasks with a priority higher than `above` count. This raises `Overdue`, and the engine then
-        unblocks a batch of those tasks and retries the claim. The batch size doubles each time, so few
-        retries are needed.
+        This raises `Overdue`, which makes the engine unblock a batch of the tasks and retry the claim. Only
+        tasks with a priority higher than `above` count.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -616,9 +613,9 @@ def _merged(ungrouped: list[TaskRow], grouped: list[TaskRow]) -> list[TaskRow]:
 
 
 def _add_usage_rows(queue: int, names: list[str], tx: Transaction, runtime: Runtime) -> int:
-    """Create the missing rows that count how many tasks in `queue` use each resource in `names`.
+    """Create the queue's missing usage counters for the resources in `names`. Return `len(names)`.
 
-    A row can be missing after a task has moved from one queue to another.
+    A counter can be missing after a task has moved from one queue to another.
     """
     runtime.reach("settle.read")
     tx.save_any("add_limit_state", [Known(queue, name) for name in names])

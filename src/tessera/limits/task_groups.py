@@ -24,7 +24,7 @@ from tessera.storage.port import Transaction
 
 
 class ReadyTask(reservations.Requesting, Protocol):
-    """A task, new or stored, with the fields that determine which task group it belongs to."""
+    """The task fields that are needed to group a ready task with others that have the same limits."""
 
     @property
     def kind(self) -> str: ...
@@ -37,9 +37,9 @@ class ReadyTask(reservations.Requesting, Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """Parameters for the SQL statement that makes a task group visible to claims.
+    """SQL parameters for marking a group of similar tasks as worth checking in the next claim.
 
-    A task group is the set of tasks with the same queue, kind, effect, priority and resources.
+    Claims skip groups that were empty or blocked. All fields except `created_at` identify the group.
     """
 
     queue: int
@@ -51,7 +51,7 @@ class Opened(Struct, frozen=True):
 
 
 class Known(Struct, frozen=True, order=True):
-    """The key of a row in `limit_states`, which holds the counters that enforce one limit."""
+    """Identifies a queue, task kind or resource whose usage is tracked in the `limit_states` table."""
 
     queue: int
     resource: str
@@ -59,10 +59,13 @@ class Known(Struct, frozen=True, order=True):
 
 
 class Freed(Struct, frozen=True):
-    """Parameters for the SQL statements that free a resource when leases end.
+    """SQL parameters for decrementing a resource's usage counters when leases end.
 
-    `leased`, `alone` and `inside` count the ended leases that shared the resource, locked it, or used
-    something under it. `limit` caps how many groups of waiting tasks are unblocked.
+    Attributes:
+        leased: How many of the ended leases had shared access to the resource.
+        alone: How many had exclusive access.
+        inside: How many used a child resource, such as `src/api` for `src`.
+        limit: The maximum number of groups of waiting tasks to unblock.
     """
 
     queue: int
@@ -76,8 +79,8 @@ class Freed(Struct, frozen=True):
 def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
     """Find the queues in which limit checks must be turned on before the `new` tasks can run.
 
-    For speed, a queue skips these checks until it needs them. Return (queue, level) pairs. The level is
-    `LOCKING` if a task needs an exclusive lock, and otherwise 1.
+    For speed, a queue skips these checks until it needs them. Return (queue, check level) pairs to pass to
+    `limit`, which turns the checks on.
     """
     needed: dict[int, int] = {}
     for task in new:
@@ -94,8 +97,8 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
     """Turn on limit checks in the given queues.
 
-    `queues` holds (queue, level) pairs. Level 1 checks resource limits, and `LOCKING` also checks exclusive
-    locks.
+    `queues` holds (queue, check level) pairs. Level 1 checks only resource limits. Level 3 (`LOCKING`) checks
+    all limits and exclusive locks.
     """
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)
@@ -117,7 +120,7 @@ def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
     """Make newly ready tasks visible to claims, and add them to the wait lists of their locks.
 
     Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
-    claimable task changes. Tasks that use no resources need none of this, and are ignored.
+    claimable task changes. Tasks that use no resources are ignored, because claims always see them.
     """
     opened: dict[tuple[object, ...], Opened] = {}
     for task in tasks:

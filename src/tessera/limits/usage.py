@@ -14,7 +14,10 @@ from tessera.storage.port import Transaction
 
 
 class Usage:
-    """The usage of one queue, task kind or resource, including tasks started in this transaction."""
+    """Counts the running and recently started tasks of one queue, task kind or resource.
+
+    The counts include tasks started in this transaction.
+    """
 
     __slots__ = ("alone", "due", "inside", "leased", "limit", "more", "row", "shared", "starts")
 
@@ -45,17 +48,16 @@ class Usage:
     def opens_at(self, mark: str, now: int) -> int:
         """Return the earliest time at which this limit lets another task start.
 
-        `mark` says whether the task needs shared or exclusive access. Return 0 if the task may start now, or
-        `NEVER_US` if a lease must end first.
+        Return 0 if a task may start now, or `NEVER_US` if a lease must end first. `mark` is the access mode
+        to check: `+` for shared or `!` for exclusive, for example.
         """
         at = self._opens_in_queue_at(mark, now)
         return at if at or self.shared is None else self.shared.opens_at(self.row.queue, mark, now)
 
     def waits_for_other_queues(self, mark: str, now: int) -> bool:
-        """Return True if a task is blocked only because other queues compete for this resource.
+        """Return True if competition from other queues is all that keeps a task from using this resource.
 
-        That is the case when the queue's own limits would let the task start, but the cross-queue limit does
-        not. `mark` says whether the task needs shared or exclusive access.
+        `mark` is the access mode to check: `+` for shared or `!` for exclusive, for example.
         """
         return (
             self.shared is not None
@@ -101,13 +103,13 @@ class Usage:
     def recheck_at(self, instant: int) -> None:
         """Set a timer for `instant`, to recheck the tasks that this limit blocks.
 
-        Do nothing if `instant` is 0 or `NEVER_US`.
+        Do nothing if `instant` is 0 (nothing is blocked) or `NEVER_US` (no known end time).
         """
         if 0 < instant < NEVER_US and (self.due is None or instant < self.due):
             self.due = instant
 
     def used(self) -> Used:
-        """Return how the usage has changed since it was read from the database."""
+        """Return the change in this resource's task counts since they were read from the database."""
         row = self.row
         started = json_text(self.starts) if self.starts else "[]"
         return Used(
@@ -126,8 +128,8 @@ class Usage:
     def after(self) -> LimitStateRow:
         """Return the `limit_states` row to save, with the updated counters.
 
-        For a limit on a whole queue or a task kind, the row's lease count is always 0, because those leases
-        are counted by a query.
+        Only resources store a lease count. For a queue or a task kind, 0 is saved, and the leases are counted
+        afresh whenever the number is needed.
         """
         counted = not self.row.resource
         started = json_text(self.starts) if self.starts else "[]"

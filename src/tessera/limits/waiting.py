@@ -42,11 +42,10 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
 
 
 def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[str, int]:
-    """Count the ready tasks that the caller cannot claim because of their side effects.
+    """Count the ready tasks that need a permission for side effects that the caller's API key lacks.
 
-    Return a count for each effect class that the caller's API key lacks, such as `write-repo`. Tasks that the
-    key could not claim anyway, because of their kind, are ignored. Each count stops at
-    `HELD_BACK_COUNTED_MAX`.
+    The counts are keyed by the missing effect class, such as `write-repo`. Tasks of a kind that the key
+    cannot claim anyway are ignored. Each count stops at `HELD_BACK_COUNTED_MAX`.
     """
     if caller.effects is None:
         return {}
@@ -59,10 +58,12 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
 
 
 def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
-    """Count the ready tasks in `lanes` plus those in `groups`, up to `HELD_BACK_COUNTED_MAX`.
+    """Count blocked tasks, up to `HELD_BACK_COUNTED_MAX`.
 
-    Lanes and groups are both sets of tasks. A lane is given by its id, and counts in full. A group is given
-    as (id, sort key), and only its tasks after that key count.
+    Args:
+        lanes: The ids of fully blocked sets of tasks, such as the tasks of a paused kind.
+        groups: An (id, sort key) pair for each group of tasks that waits for a resource. Only the
+            tasks after the sort key count.
     """
     bound = HELD_BACK_COUNTED_MAX
     count: int = tx.one(
@@ -74,8 +75,8 @@ def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> 
 def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
     """Return the time at which the oldest ready task became ready, or None if there is none.
 
-    Tasks that are waiting for a resource, such as a lock, are ignored. Tasks held up by a pause or limit on
-    their queue or kind do count, so that the age of the backlog stays visible.
+    Tasks that are waiting for a resource (such as `account:acme`) are ignored. Tasks do count if their whole
+    queue or kind is paused or at its limit, so that the age of the backlog stays visible.
     """
     if not queue.limited or not health.ready:
         return health.oldest_ready_at
@@ -87,8 +88,8 @@ def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int 
 def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[list[LaneRow], list[LaneRow]]:
     """Return a queue's unblocked lanes and its blocked lanes, as two lists.
 
-    A lane is a queue's tasks with the same kind and allowed side effects. A lane is blocked if the queue or
-    the kind is paused or at its limit.
+    A lane is the set of a queue's tasks that have one kind and one effect class. A lane is blocked if the
+    queue or the kind is paused or at its limit.
     """
     lanes: list[LaneRow] = tx.all("lanes_of_queue", queue=queue.queue)
     if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -98,9 +99,10 @@ def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[l
 
 
 def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
-    """Return the first few task groups whose next task is not waiting for a resource.
+    """Return the first few groups of similar tasks that are not waiting for a resource.
 
-    `lanes` is a JSON array of lane ids, which selects the types of task to search.
+    `lanes` filters the groups by task kind and effect class. It is a JSON array of ids from the `lanes`
+    table.
     """
     limit = HELD_BACK_COUNTED_MAX
     while True:

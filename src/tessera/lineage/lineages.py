@@ -21,7 +21,7 @@ from tessera.storage.port import Transaction
 class Lineages:
     """A cache of lineages. A lineage is a chain of requeues: a task, its replacement, and so on.
 
-    If a task was never requeued, its lineage is empty.
+    Only requeued tasks and their replacements have a lineage.
     """
 
     def __init__(self, tx: Transaction, serials: Iterable[int] = ()) -> None:
@@ -61,8 +61,8 @@ class Lineages:
     def current(self, serial: int) -> int:
         """Return the serial (row number) of the current task in a chain of requeues.
 
-        That is the chain's unfinished task, if there is one. Otherwise it is the newest task. But if a task
-        succeeded and only cancelled tasks follow it, the successful task is current.
+        The first of these that exists is current: an unfinished task, a successful task that only cancelled
+        tasks follow, or the newest task.
         """
         members = self.members(serial)
         if not members:
@@ -82,8 +82,9 @@ class Lineages:
     def with_dependencies(self, task: TaskRow) -> int:
         """Return the serial (row number) to use when looking up a task's dependencies.
 
-        This is normally the task's own serial. But earlier releases of Tessera did not copy dependencies on
-        requeue. So if a requeued task has none, use its most recent predecessor that does.
+        This is normally the task's own serial. Earlier releases of Tessera did not copy dependencies to the
+        replacement of a failed task. For such a replacement, return the serial of the newest task that it
+        replaced and that has dependencies.
         """
         if task.dependencies:
             return task.serial
@@ -100,7 +101,7 @@ def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
     For example, if the children were A, B, C and B was requeued as B2, the result is A, B2, C. Order matters
     because handlers match results to inputs by index. `rows` must be sorted oldest first.
 
-    Set `children` if `rows` are children. They then include replaced tasks such as B, which are filtered out.
+    Set `children` if `rows` are children. A list of children contains both B and B2, so B must be dropped.
     """
     if all(row.requeued_from is None for row in rows):
         return rows

@@ -1,4 +1,4 @@
-"""Load the parent and dependency links of tasks, following requeues.
+"""Load the parent and dependency links of tasks, resolving requeued tasks to their replacements.
 
 A *prerequisite* is a child or a dependency. A *waiter* is a parent or a dependent.
 """
@@ -19,7 +19,7 @@ from tessera.storage.port import Transaction
 
 
 class Prerequisite(Struct, frozen=True):
-    """A child or dependency of a task that is being requeued. The new task will inherit it."""
+    """A child or dependency that a failed task passes on to its replacement."""
 
     task: TaskRow
     is_child: bool
@@ -83,8 +83,7 @@ class Links:
     def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
         """Return True if a task cannot run again because retention has deleted data that it needs.
 
-        That is the case if one of its children or dependencies was deleted, or if the output of a task in
-        `needed` was. `needed` lists the children and dependencies that the new run would use.
+        The deleted data may be a child, a dependency, or the output of a task in `needed`.
         """
         sources = [task.serial] if task.dependencies else self.lineages.serials(task.serial)
         return not self._incomplete.isdisjoint(sources) or any(
@@ -116,13 +115,12 @@ class Links:
 def waiters_of(
     tx: Transaction, lineages: Lineages, serials: Iterable[int], *waiter_states: int
 ) -> dict[int, list[Link]]:
-    """Return the links from the failed tasks in `serials` to their parents and dependents.
+    """Find the parents and dependents of the failed tasks in `serials`.
 
-    Only parents and dependents in one of the `waiter_states` are included. The result is keyed by the serial
-    (row number) that the failed task had before any requeue.
+    Only parents and dependents in one of the `waiter_states` are included.
 
-    If a task has been requeued, the links of all its dead or cancelled versions count. However, a parent is
-    skipped if its failed child has already been replaced.
+    A task and its replacements from earlier requeues are treated as one task. The result maps the serial (row
+    number) of the original task to the links found.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()
@@ -145,7 +143,7 @@ def waiters_of(
 def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:
     """Return True if a parent or dependent of `failed` is dead and has not been requeued.
 
-    If the task has been requeued, the parents and dependents of its other failed versions count too.
+    If `failed` is part of a chain of requeues, all the failed tasks in that chain are checked.
     """
     lineages = Lineages(tx, [failed.serial])
     dead = [

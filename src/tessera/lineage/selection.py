@@ -1,4 +1,4 @@
-"""Select the tasks to requeue, and reject any task that could not run correctly a second time.
+"""Select the tasks to requeue, and reject those that cannot run again (their input is gone, say).
 
 Tasks are loaded in bulk, so the number of queries does not depend on the number of tasks.
 """
@@ -63,7 +63,7 @@ class Selection:
 
     @property
     def new_ids(self) -> dict[str, str]:
-        """The ids of the replacement tasks, keyed by the id of the requeued task."""
+        """A map from the id of each selected task to the id of the new task that will replace it."""
         return {
             selected.task_id: selected.new.task_id
             for selected in self.selected.values()
@@ -77,7 +77,7 @@ class Selection:
     def continued_as(self, task: TaskRow) -> str | None:
         """Return the id of the task that replaces a failed task, or None if there is none.
 
-        The replacement may already exist, or may be about to be created by this requeue.
+        The replacement may already exist, or may only be planned in this selection.
         """
         if selected := self.selected.get(self.links.lineages.origin(task.serial)):
             return selected.new.task_id
@@ -89,7 +89,8 @@ class Selection:
     def failed_prerequisites(self) -> dict[str, list[str]]:
         """Map the id of each selected task to the ids of its failed children and dependencies.
 
-        If a child or dependency has been requeued before, the ids of all its versions are listed.
+        If a child or dependency has been requeued before, the ids of the original and all its replacements
+        are listed.
         """
         members = self.links.lineages.members
         refused: dict[str, list[str]] = {task_id: [] for task_id in self.refused}
@@ -107,10 +108,11 @@ class Selection:
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
         """Add a finished task to the set of tasks to requeue.
 
-        If the task was requeued before, the tasks that replaced it must have finished too.
+        The task must not have an unfinished replacement.
 
-        Raise `TesseraError` if the caller may not start the task, if the task's input or a result that it
-        needs is gone, or if another task holds the same unique key.
+        Raises:
+            TesseraError: The caller may not start the task, data that the task needs is gone, or another
+                task holds the same unique key.
         """
         source = self.current(task)
         grants.require_task_access(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
@@ -126,10 +128,10 @@ class Selection:
         self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed)
 
     def add_downstream(self, named: Sequence[TaskRow]) -> None:
-        """Extend the requeue to the dead parents and dead dependents of the tasks in `named`.
+        """Also select the dead parents and dead dependents of the tasks in `named`, recursively.
 
-        A task still runs when its child or dependency fails, and may then die for lack of the result. The
-        search is recursive.
+        These tasks may have died only because a task in `named` produced no result, so they deserve another
+        run too.
         """
         resolved = [row.serial for row in named if self.continued_as(row) is not None]
         if not resolved:
@@ -150,10 +152,10 @@ class Selection:
                     todo.append(lineages.origin(row.serial))
 
     def add_needed_children(self) -> None:
-        """Extend the requeue to the failed children whose results a requeued parent will need.
+        """Also select the children that must run again with each selected parent.
 
-        If the parent reported that it died because of failed children, all such children are selected.
-        Otherwise only the children that were cancelled together with the parent are selected.
+        Children that were cancelled together with the parent are always selected. If the parent reported that
+        it died because its children failed, every dead or cancelled child is selected.
         """
         parents = list(self.selected.values())
         while parents:
@@ -175,10 +177,9 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Return warnings about tasks that this requeue leaves without a child's or dependency's result.
+        """Return a warning, keyed by task id, for each task that will lack a result after the requeue.
 
-        For example, a replacement task may depend on a failed task that is not being requeued. The warnings
-        are keyed by task id.
+        For example, a task that is about to run again may depend on a failed task that was not selected.
         """
         return self._without_prerequisite() | self._left_behind()
 

@@ -29,7 +29,10 @@ class _NewLink(NamedTuple):
 
 
 class Succession:
-    """A planned requeue. The constructor only reads, and `write` applies the changes."""
+    """Creates the successors (replacement tasks) for a selection of failed tasks.
+
+    The constructor only reads, and `write` applies the changes.
+    """
 
     def __init__(self, tx: Transaction, selection: Selection) -> None:
         self._links = selection.links
@@ -54,10 +57,10 @@ class Succession:
         self._with_step_blobs = [continued[item.serial] for item in saved if item.step_blobs]
 
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
-        """Create a new task for each requeued task, and link it to the same related tasks.
+        """Create the replacement tasks, linked into the workflow in place of the originals.
 
-        Each new task gets a `requeued` event that includes `event_data`. The data is left out for a child
-        that is requeued only because it was cancelled along with its parent.
+        Each replacement gets a `requeued` event. The event includes `event_data`, except for children that
+        had been cancelled along with their parent.
         """
         if not self._new:
             return

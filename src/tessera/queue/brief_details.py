@@ -1,7 +1,7 @@
 """Split the input (`brief`) of a task in a workspace into a title, a text and structured data.
 
-A workspace is a tenant whose queues only its own API keys can see. The three parts are stored as one JSON
-object, so they are stored, verified and delivered like any other task's input.
+A workspace is a tenant whose queues only its own API keys can see. The input of its tasks is an ordinary JSON
+object, with one field for each of the three parts.
 """
 
 from __future__ import annotations
@@ -14,11 +14,10 @@ from tessera.queue.models import Details
 
 
 def of_brief(brief: str, place: str) -> Details:
-    """Parse the JSON text `brief` into a title, a description and structured data.
+    """Parse a task's input into a title, a description and structured data.
 
-    Tasks in a workspace (a tenant with private queues) must have the form `{"title": ..., "brief": ...,
-    "input": ...}`, where `input` is optional. Raise `InvalidRequest` for any other form. The error message
-    names `place` and never quotes the text.
+    `brief` must be JSON of the form `{"title": ..., "brief": ..., "input": ...}`, where `input` is optional.
+    Otherwise raise `InvalidRequest`. `place` is the task's location in the request, for the error message.
     """
     try:
         return msgspec.json.decode(brief, type=Details)
@@ -28,8 +27,8 @@ def of_brief(brief: str, place: str) -> Details:
 
 
 def of_stored_brief(brief: str) -> Details:
-    """Parse a task's stored JSON into a title, a description and structured data.
+    """Parse a task's stored input into a title, a description and structured data.
 
-    Pass `"null"` if the stored JSON is corrupt. All three parts are then empty.
+    The text `null`, which stands in for a corrupt input, gives three empty parts.
     """
     return Details(title="", brief="") if brief == "null" else msgspec.json.decode(brief, type=Details)

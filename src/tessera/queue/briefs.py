@@ -31,7 +31,7 @@ def accepted(document: Raw, where: str) -> str:
 
 
 def digest(brief: str) -> str:
-    """Return the hex SHA-256 of `brief`, a task's input in canonical JSON."""
+    """Return the hex SHA-256 of a task's input. `brief` must already be canonical JSON."""
     return hashlib.sha256(brief.encode()).hexdigest()
 
 
@@ -56,7 +56,8 @@ def intact(tx: Transaction, task: TaskRow) -> Brief | None:
 def before_edits(tx: Transaction, task: TaskRow) -> Raw | None:
     """Return the input that a task had before it was first edited.
 
-    Return None if the input was never edited. If the saved original is corrupt, return the JSON text `null`.
+    Return None if the input was never edited. If the saved original is corrupt, return `Raw(b"null")` as a
+    placeholder.
     """
     stored: BriefRow | None = tx.one("brief_before_edits", serial=task.serial)
     if stored is None:
@@ -83,7 +84,8 @@ def read(stored: BriefRow | ReadyRow) -> Brief | None:
 def for_holder(tx: Transaction, task: TaskRow) -> Brief:
     """Return a leased task's input, to send to the worker that holds the lease.
 
-    If the stored input is missing or fails its hash check, the returned `Brief` has the text `null`.
+    If the stored input is missing or corrupt, return a placeholder whose JSON text is `null`, rather than
+    raising an error.
     """
     return intact(tx, task) or Brief("null", None)
 

@@ -37,8 +37,8 @@ class LimitCapacity(Struct):
     ) -> list[TaskRow]:
         """Return up to `limit` tasks that may start under the queue's limits.
 
-        `single` enables a fast path. Set it if the transaction contains only one claim and that claim asks
-        for one task.
+        `demand` is how many tasks to prefetch for this claim and similar claims in the transaction. Set
+        `single` to use a fast path when the whole transaction claims just one task.
         """
         startable = self._by_queue.get(queue.queue)
         if startable is None:
@@ -57,8 +57,8 @@ class LimitCapacity(Struct):
     def admits(self, task: TaskRow) -> bool:
         """Return True if the limits that span all queues still allow `task` to start.
 
-        A claim on several queues finds candidates in each queue first. Taking one candidate can then use up
-        the capacity that another needs.
+        A task that was allowed when it was found may be blocked now, if the claim has since taken a task from
+        another queue.
         """
         return not (self._shared and self._shared.usages) or self._by_queue[task.queue].admits(task)
 
@@ -94,7 +94,7 @@ class LimitCapacity(Struct):
 class CandidateTasks(Struct):
     """The ready tasks that a transaction has read.
 
-    Claims that ask for the same tasks share one query. Each task is still given to only one claim.
+    Claims with the same queue and filters share one query. Each task is still given to only one claim.
     """
 
     tx: Transaction

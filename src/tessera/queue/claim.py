@@ -44,7 +44,7 @@ Sources = tuple[list[QueueRow], Filters]  # the queues that a claim draws from, 
 class ScheduleHooks(Struct, frozen=True):
     """Callbacks for finding out, during a claim, whether a queue's schedules are due.
 
-    Each callback takes the queue's number.
+    Each callback takes the queue's numeric id.
     """
 
     require_current: Callable[[Transaction, Runtime, int], None]  # raises `Overdue` if a schedule is due
@@ -98,7 +98,7 @@ class _ClaimGroup(Struct):
 
 
 class PlannedClaims(Struct, frozen=True):
-    """Claims that are decided but not written yet."""
+    """The tasks chosen for a batch of claim requests. `write` saves their leases to the database."""
 
     requests: Sequence[tuple[Caller, Claim]]
     outcomes: list[list[Assignment] | list[Lease] | Empty | TesseraError]
@@ -106,7 +106,7 @@ class PlannedClaims(Struct, frozen=True):
     capacity: LimitCapacity
 
     def write(self, tx: Transaction, runtime: Runtime) -> None:
-        """Write the new leases and the usage of limits."""
+        """Save the new leases, and count them against the concurrency and rate limits."""
         if self.assignments.all:
             _write(tx, self.assignments.all)
         self.capacity.write()
@@ -194,8 +194,8 @@ def _checked_sources(
 ) -> Sources:
     """Check the caller's permissions, and return the queues and filters that the claim searches.
 
-    If a queue has an expired lease, a due retry or a due schedule, raise `Overdue`. The engine then processes
-    those and reruns the claim.
+    If a queue has an expired lease, a due retry or a due schedule, raise `Overdue`. That aborts the claim,
+    which is rerun once the queue is up to date.
     """
     queues, filters = _permitted_sources(tx, caller, request)
     if shared_usage.apply_to(tx, queues):
@@ -330,7 +330,7 @@ def _existing_leases(
 
 
 def _claim_order(task: TaskRow) -> tuple[object, ...]:
-    """Return a sort key that orders leases by claim time, then by the task's priority, age and id."""
+    """Return a sort key for a leased task: its claim time, then its priority, age and id."""
     return task.claimed_at, -task.priority, task.created_at, task.task_id
 
 
@@ -339,8 +339,8 @@ def _empty(
 ) -> Empty:
     """Build the response for a claim that found no task.
 
-    The response tells the caller how long to wait before retrying. That is the time until more work is due,
-    up to `RETRY_AFTER_SECONDS_MAX`. It is one second if another transaction has locked ready tasks.
+    The response tells the caller to retry when more work is due, after at most `RETRY_AFTER_SECONDS_MAX`. If
+    ready tasks were skipped because another transaction had locked them, the delay is one second.
     """
     seconds = RETRY_AFTER_SECONDS_MAX
     for queue in queues:

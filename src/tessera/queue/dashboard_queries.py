@@ -143,7 +143,7 @@ def task_titles(tx: Transaction, runtime: Runtime, caller: Caller, task_ids: lis
 def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> ParkedTask:
     """Return a task that is waiting for input.
 
-    Raise the same errors that `resume` would raise for this caller.
+    Raise an error if the caller may not supply the input, or if the task is no longer waiting for it.
     """
     task = resumable_task(tx, caller, request.task_id)
     if task.due is not None and task.due <= tx.now:
@@ -190,9 +190,8 @@ def _task_events(
 ) -> tuple[list[Event], int | None]:
     """Return a page of a task's events and the cursor of the next page.
 
-    The event log has no index by task, because that would slow every write. So this scans a bounded range of
-    the log, starting at the task's creation time. Restoring a backup makes event numbers jump, and the scan
-    skips such gaps.
+    The event log has no index by task, so this scans the log from the task's creation time. Each call scans a
+    limited number of events, so a page may be short even though more events follow.
     """
     last = tx.one("last_seq").value or 0
     first = first_event_at(tx, task.created_at, last) if since is None else since

@@ -18,7 +18,7 @@ from tessera.storage.port import Transaction
 
 
 class Waiter(Struct, frozen=True):
-    """A waiting task, with counts of how many of its children and dependencies have just finished."""
+    """A waiting task, and how many of its children and dependencies end in this transaction."""
 
     task: TaskRow
     children: int

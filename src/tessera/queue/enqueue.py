@@ -130,9 +130,9 @@ class _BatchState:
 def plan(
     tx: Transaction, runtime: Runtime, caller: Caller, specs: Sequence[TaskSpec], *, is_batch: bool = False
 ) -> NewTasks:
-    """Validate task specs and plan their insertion.
+    """Validate task specs and build the new tasks, without saving them.
 
-    In a batch, each error message starts with the spec's index.
+    Pass the result to `add` to save them. In a batch, each error message starts with the spec's index.
     """
     known = _BatchState(tx, specs)
     new: list[NewTask] = []
@@ -176,9 +176,10 @@ def plan(
 
 
 def _differing_briefs(tx: Transaction, existing: dict[int, tuple[int, str]]) -> list[int]:
-    """Return the indexes of requested tasks that already exist, but with a different input.
+    """Find the tasks in an enqueue request that already exist, but with a different input.
 
-    `existing` maps each stored task's row number to the index and input hash of the requested task.
+    Return their positions in the request. `existing` has the form `{stored task's row number: (position, hash
+    of the requested input)}`.
     """
     if not existing:
         return []
@@ -209,9 +210,10 @@ def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
 def _planned(
     tx: Transaction, runtime: Runtime, caller: Caller, spec: TaskSpec, brief: str, known: _BatchState
 ) -> NewTask | NamedTask:
-    """Return the task to insert.
+    """Build a `NewTask` from `spec`, unless it would be a duplicate.
 
-    If a task with the spec's id or unique key already exists, return that task instead.
+    If a task with the same id or unique key exists, return that task as a `NamedTask`. Nothing needs to be
+    inserted in that case.
     """
     unique_tasks.validate_uniqueness(spec)
     target = spec.queue, spec.kind, spec.effect_class
@@ -259,9 +261,8 @@ def _planned(
 def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[tuple[str, ...], int]:
     """Return the ids of a spec's dependencies, and how many of the dependencies are unfinished.
 
-    Each dependency must exist in a queue that the API key can access. A dependency in a workspace (a tenant
-    with private queues) is reported as missing, even to an admin key. Otherwise its private output would be
-    passed to the new task.
+    Each dependency must exist in a queue that the API key can access. A task in a tenant's private queue is
+    always reported as missing, so that its output cannot leak to the new task.
     """
     named = spec.depends_on
     found = {

@@ -2,8 +2,8 @@
 
 Dead-lettering also writes a *tombstone*, a searchable record of the failure.
 
-A transaction must finish all reads before its first write. So first build a `Failure` with `plan` (or with
-`unreadable`, if the task's input is corrupt), and later save it with `write`.
+A transaction must finish all reads before its first write, so this takes two calls. `plan()` reads and builds
+a `Failure`, and `write()` saves it.
 
 `tessera.recall.index` is imported only when a task is dead-lettered, so that the import does not slow the
 start-up of `claim`, `heartbeat` and `submit`.
@@ -27,8 +27,8 @@ from tessera.storage.port import Transaction
 class Failure(Struct, frozen=True):
     """A task's row before and after a failure.
 
-    If the task is dead-lettered, `tombstone` is the JSON record of the failure that agents can search for
-    later.
+    `tombstone` is set only if the task is dead-lettered. It is a JSON summary of the failure, which is added
+    to the search index.
     """
 
     before: TaskRow

@@ -67,9 +67,9 @@ def titles_of(tx: Transaction, serials: Sequence[int]) -> dict[int, str]:
 
 
 def all_instructions(tx: Transaction, queue: QueueRow, kind: str | None = None) -> list[Instructions]:
-    """Return a queue's instructions, including the full text.
+    """Return the instructions that an admin has set for a queue's workers.
 
-    If `kind` is given, return only the instructions that apply to it.
+    If `kind` is given, return only the instructions that apply to that task kind.
     """
     rows: list[InstructionsRow] = tx.all("instructions_of", queue=queue.queue, kind=kind)
     return [instructions(queue, row) for row in rows if row.text]
@@ -83,8 +83,8 @@ def instructions_for(
     A worker gets each revision of the instructions only once. Entries that it has already received are
     returned with their `text` set to None.
 
-    `since` is the time at which this lease was claimed. Only deliveries before that time count, so a retry of
-    the same claim gets the text again.
+    `since` is the time at which this lease was claimed. Text that was first sent with this same lease is sent
+    again, because a worker that retries a claim may have missed the response.
     """
     rows = all_instructions(tx, queue, task.kind)
     if not rows:
@@ -162,8 +162,8 @@ def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
 def question(row: QuestionRow) -> Question:
     """Convert a question row to its API model.
 
-    If the task stopped to wait for this answer, the answer is taken from the input that resumed the task. If
-    that wait timed out, the question stays unanswered.
+    If the task was suspended until this question was answered, the answer is the value that the task was
+    resumed with. If the wait timed out, the question stays unanswered.
     """
     answer, author, at, timed_out = row.answer, row.answered_by, row.answered_at, False
     if answer is None and row.park_input is not None:

@@ -1,4 +1,8 @@
-"""The `heartbeat` and `heartbeat_batch` operations, which extend or renew leases."""
+"""The `heartbeat` and `heartbeat_batch` operations, which keep leases alive.
+
+A heartbeat normally moves the lease's expiry time. With `renew`, it issues a new lease with a new fencing
+token.
+"""
 
 from __future__ import annotations
 
@@ -86,8 +90,8 @@ def _plan(
 ) -> _Planned:
     """Validate a heartbeat and return the changes to write.
 
-    `row` is the task, or None if it was not found. `intact` holds task inputs that are already loaded and
-    verified, keyed by task serial (row number).
+    `row` is the task, or None if it was not found. The response includes the task's input, so `intact` is a
+    cache of inputs, keyed by task serial (row number).
     """
     text_sizes.check_text_size(request.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
@@ -135,7 +139,7 @@ def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:
 def _was_renewed(tx: Transaction, request: Heartbeat, task: TaskRow | None) -> bool:
     """Return True if `request` is a retry of a lease renewal that has already succeeded.
 
-    A renewal issues a new fencing token, so the retry carries the token before the current one.
+    A renewal increments the fencing token, so the retry's token is one less than the task's.
     """
     if task is None or task.state != LEASED or task.fencing_token != request.fencing_token + 1:
         return False

@@ -88,7 +88,7 @@ def _fields(error: Any, schema: Any) -> str:
 
 
 def is_absent(schema: object) -> bool:
-    """Return True if a decoded schema has nothing to show a user: it is None or only a `$comment`."""
+    """Return True if a decoded JSON Schema is effectively empty: None, or only a `$comment`."""
     return schema is None or (isinstance(schema, dict) and schema.keys() == {"$comment"})
 
 

@@ -42,8 +42,8 @@ def held(
 ) -> tuple[TaskRow, QueueRow]:
     """Check that the caller holds a task's live lease, and return the task and its queue.
 
-    The checks run in a fixed order, which decides the error: the task exists, the caller may access it, the
-    lease is valid. Pass the task's `row` if it was read already.
+    The first check that fails decides the error: the task must exist, the caller must have access to it, and
+    the lease must be valid. Pass the task's `row` if it is already loaded.
     """
     task = row
     if task is None or not tasks.is_visible(tx, caller, task):
@@ -137,10 +137,10 @@ def result_id(result: int) -> str:
 
 
 def _outcomes(rows: list[OutcomeRow], room: int) -> tuple[list[Outcome], int]:
-    """Convert the rows of children or dependencies to `Outcome` models, and return `(outcomes, room_left)`.
+    """Convert the rows of a task's children or dependencies to `Outcome` models.
 
-    The outputs may use up to `room` bytes in total. An output that is corrupt or does not fit is replaced by
-    null, but its hash and result id are still included.
+    Return the models and the unused part of `room`, the byte budget for their outputs. An output that is
+    corrupt or does not fit is replaced by null, but its hash and result id are still included.
     """
     outcomes = []
     for row in rows:

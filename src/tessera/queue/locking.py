@@ -19,7 +19,7 @@ _SKIP_CHECKS = frozenset({"passed_over", "passed_over_in_lanes", "groups_passed_
 
 
 def _add_locks(locks: Locks, operation: str, request: Any) -> None:
-    """Add to `locks` everything that must be locked before `operation` runs, such as its tasks."""
+    """Add to `locks` the task ids and idempotency keys that must be locked before `request` runs."""
     claims = operation in _CLAIMS or operation == "submit_and_claim"
     if claims and isinstance(key := getattr(request, "idempotency_key", None), str):
         locks.claim_keys.add(key)

@@ -71,8 +71,8 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Reg
 def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: UpdateJob) -> Job:
     """Report the status, usage or cost of a model job (an LLM call made under a lease).
 
-    A finished job cannot change status. Reporting `cancelled` while the job's lease is live makes the task
-    fail.
+    A finished job cannot change status. If you report `cancelled` while the lease is still live, the task's
+    current attempt fails too.
 
     When the lease ends, a running job becomes `cancel_requested` until it is reported as finished. After an
     hour without a report, that job becomes `incomplete`, but its usage and cost can still be updated.
@@ -155,9 +155,9 @@ def _public(status: str) -> str:
 
 
 def _next_status(status: str, reported: str | None) -> str:
-    """Return a job's status after the worker reports the status `reported`.
+    """Return an LLM call's new status after the worker reports the status `reported`.
 
-    A job in `cancel_requested` stays there until the worker reports that the job has ended.
+    A call in `cancel_requested` keeps that status until the worker reports that the call has ended.
     """
     if reported is None or status in (reported, ABANDONED):
         return status
@@ -182,10 +182,10 @@ def _require_unexpired(tx: Transaction, task: TaskRow) -> None:
 
 
 def _note(tx: Transaction, caller: Caller, event: str, job: JobRow, task: TaskRow, status: str) -> None:
-    """Record an event for a model job (LLM call).
+    """Record an event for `job`, an LLM call that was made for `task`.
 
-    The event includes the fencing token of the lease under which the call was made. If the task is still on
-    that lease, the event also names the worker.
+    The event has the fencing token of the lease under which the call was made. It also names the worker,
+    unless that lease has ended.
     """
     worker = task.worker if _of_lease(job, task) else None
     data = json_text({"job_id": job.job_id, "status": status})

@@ -116,8 +116,9 @@ class Backlog(Answer, frozen=True):
 class DefineLimit(Model, frozen=True):
     """A concurrency limit (`at_once`) and a rate limit (`per_minute`) for a queue. Null means unlimited.
 
-    With `kind`, the limits apply to all tasks of that kind together. With `resource`, they apply to the tasks
-    that use the resource. If `resource` ends in `*`, each resource with that prefix is limited separately.
+    With `kind`, the limits apply only to the queue's tasks of that kind. With `resource`, they apply to the
+    tasks that use the resource. If `resource` ends in `*`, each resource with that prefix is limited
+    separately.
     """
 
     queue: Name
@@ -142,8 +143,8 @@ class DefineSharedLimit(Model, frozen=True):
 
     Null means unlimited. If `resource` ends in `*`, each resource with that prefix is limited separately.
 
-    Defining this limit has a second effect, even if both values are null: from then on, pausing the resource
-    in one queue pauses it in all queues.
+    Pauses are shared too: pausing the resource in one queue pauses it in all queues. To share only pauses,
+    leave both limits null.
     """
 
     resource: ResourceOrAll
@@ -187,7 +188,8 @@ class PauseStarts(Model, frozen=True):
 class PausedStarts(Answer, frozen=True):
     """The pause on a queue, a task kind or a resource. `paused_until` is null if there is none.
 
-    `all_queues` is true if the resource is shared, so that the pause applies to every queue.
+    `all_queues` is true if the pause applies to every queue, which happens when the resource has a
+    cross-queue limit.
     """
 
     queue: str
@@ -244,8 +246,8 @@ class Limits(Answer, frozen=True):
 class AskSharedLimits(Model, frozen=True):
     """A request for the limits that apply across all queues, and their usage.
 
-    `after` is the `next` cursor of the previous page. To look up a single limit, set `resource` to a name or
-    to a pattern such as `account:*`. The response then contains no usage.
+    `after` is the `next` cursor of the previous page. Set `resource` to get only the limit that applies to
+    that resource, without usage.
     """
 
     limit: Limit = limits.PAGE_DEFAULT
@@ -325,7 +327,7 @@ class Requeue(TaskRef, frozen=True):
 
 
 class Enqueued(Answer, frozen=True):
-    """The id of the task that was enqueued or already existed."""
+    """The id of the new task or, if the request was a duplicate, of the existing task."""
 
     task_id: str
 
@@ -353,8 +355,8 @@ class EnqueuedBatch(Answer, frozen=True):
 class EnqueuedBatchElsewise(EnqueuedBatch, frozen=True):
     """The response when some tasks of a batch already exist with a different input (`brief`).
 
-    `other_briefs` lists the zero-based indexes of those tasks. They keep their existing inputs. Over HTTP the
-    list is sent as a header, not in the body.
+    The existing tasks are left unchanged. `other_briefs` gives their zero-based positions in the batch. Over
+    HTTP, this field is sent as a header.
     """
 
     other_briefs: list[int]
@@ -511,9 +513,10 @@ class Question(Answer, frozen=True):
 
 
 class Instructions(Answer, frozen=True):
-    """The instructions for a queue, or for one `kind` of its tasks.
+    """Instructions for the workers of a queue, optionally for one task `kind` only.
 
-    In a lease, `text` is null if the worker has already received this version.
+    `version` increases with each edit. Workers receive the instructions when they claim a task. To save
+    space, `text` is then null if the worker already has this version.
     """
 
     queue: str
@@ -613,10 +616,10 @@ class Extended(Answer, frozen=True):
 
 
 class ReadLease(Model, frozen=True):
-    """A request for a slice of the data that came with a lease, such as the task's input (`brief`).
+    """A request to read a leased task's input or other data in pieces, for data that is large.
 
-    `part` selects which data to read. The response has up to `length` bytes of its JSON text, starting at
-    offset `first`.
+    `part` selects the data, such as `brief` (the task's input). The response has up to `length` bytes of its
+    JSON text, starting at offset `first`.
     """
 
     task_id: KnownId
@@ -629,7 +632,7 @@ class ReadLease(Model, frozen=True):
 
 
 class LeaseText(Answer, frozen=True):
-    """A slice of a leased task's input, notes or other data, as JSON text. `part` says which.
+    """A slice of the JSON text of a leased task's data. `part` names the data, such as `notes`.
 
     The slice has `length` bytes, starts at offset `first`, and never splits a character. `size` is the total
     size. `next` is the offset of the next slice, or null at the end.
@@ -648,9 +651,9 @@ class Release(Model, frozen=True):
 
     The task can be claimed again after `delay_seconds`.
 
-    Set `pause_seconds` to also keep similar tasks from starting, for example after a provider's rate limit.
-    The pause covers the tasks that use `resource`. By default it covers the resources in this task's `uses`
-    list or, if there are none, all tasks of the same `kind`.
+    Set `pause_seconds` to also keep other tasks from starting, for example after a provider's rate limit. If
+    you give a `resource`, the tasks that use it are paused. If not, the pause covers the resources in this
+    task's `uses` list or, if there are none, this task's `kind`.
     """
 
     task_id: KnownId
@@ -723,8 +726,8 @@ class SubmittedAndClaimed(Answer, frozen=True):
 
     Each result is either a receipt or an error (a problem details object).
 
-    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. The delay is 0 if the claim was
-    skipped or failed. Any error is then reported by `claim_batch`.
+    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. This response never reports a claim
+    error: the delay is 0 instead, and `claim_batch` returns the error.
     """
 
     results: list[Receipt | dict[str, Any]]
@@ -838,9 +841,8 @@ class Park(Model, frozen=True):
 class Resume(Model, frozen=True):
     """The input that resumes a parked (waiting) task.
 
-    `park` is optional, and guards against answering an outdated question. A task's `parks` field counts how
-    often it has stopped for input. Pass the value that you saw, and the request is rejected if it has
-    changed.
+    To avoid answering an outdated question, set `park` to the task's `parks` counter (how often it has
+    stopped for input). The request is rejected if the counter has changed since you read it.
     """
 
     task_id: KnownId
@@ -856,7 +858,7 @@ class Cancel(Model, frozen=True):
 
 
 class Reaped(Answer, frozen=True):
-    """The number of expired leases, due retries and other timed changes that were processed."""
+    """How many overdue items, such as expired leases and due retries, were processed."""
 
     reaped: int
 

@@ -1,7 +1,8 @@
 """Apply the changes that become due with time, such as lease expiries, retries and timeouts.
 
-An operation that finds such a change pending raises `Overdue` with one of the `settle_*` functions. The
-engine runs that function in its own transaction, and then reruns the operation.
+An operation that finds such a change pending aborts by raising `Overdue`. The exception carries a callback
+that applies the change. The storage engine runs the callback in its own transaction, and then reruns the
+operation.
 
 Why: docs/decisions/leases-and-claims.md#overdue-work-is-processed-first
 """
@@ -34,9 +35,9 @@ TIMED_OUT = '{"timed_out":true}'
 
 
 def require_none(tx: Transaction, queue: QueueRow) -> None:
-    """Raise `Overdue` if the queue has an expired lease, a due retry or a similar pending change.
+    """Raise `Overdue` if the queue has timed work to process, such as an expired lease or a due retry.
 
-    The engine catches the exception, applies the changes and reruns the operation on up-to-date data.
+    This aborts the current operation. It is rerun automatically once that work is done.
     """
     if tx.quiet(queue.queue):
         return
@@ -49,8 +50,8 @@ def require_none(tx: Transaction, queue: QueueRow) -> None:
 def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     """Process one batch of a queue's expired leases, due retries and other timed changes.
 
-    Return the number of items processed, which are taken oldest first. If none could be processed, the
-    interrupted operation is allowed to continue without them, so that it does not retry forever.
+    Items are taken oldest first. Return how many were processed. If none were, tell `tx` to stop checking
+    this queue for overdue items, so that a claim is not restarted forever.
     """
     expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     if expired:

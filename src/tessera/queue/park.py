@@ -28,8 +28,8 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     The task waits until `resume` is called or `resume_within` elapses. Its running LLM calls (model jobs) are
     asked to stop.
 
-    `reason` says what input is needed, and appears in the list of open questions. If the caller already has
-    an open question with the same text and schema, that question is reused.
+    `reason` is the question to ask, and is listed with the other open questions. If the caller has already
+    asked an identical question that is still open, no duplicate is created.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     schema = schema_text.stored(request.input_schema, "input_schema")
@@ -57,9 +57,9 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
 
 
 def _open_question(tx: Transaction, caller: Caller, task: TaskRow, text: str, schema: str) -> str | None:
-    """Return the id of an unanswered question with the same text and schema, or None.
+    """Find an identical question that the caller has already asked, and return its id or None.
 
-    Only the caller's own questions count, and only those that were asked with the `ask` operation.
+    The question must be unanswered, and must not belong to an earlier wait for input.
     """
     serials = json_text([task.serial])
     newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)

@@ -105,8 +105,8 @@ def _named_reads(operation: str, request: object) -> Iterator[Read]:
 def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
     """Yield the queries to prefetch for an enqueue.
 
-    They look up each new task's queue, every task id that the specs mention, and each task's lane (the part
-    of the queue for tasks of the same kind and side effects).
+    They look up each new task's queue, every task id that the specs mention, and each task's row in the
+    `lanes` table.
     """
     for name, kind, effect in {(spec.queue, spec.kind, spec.effect_class) for spec in specs}:
         queue = Read("queue_named", (name,))
@@ -116,7 +116,7 @@ def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
 
 
 def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
-    """Yield the queries to prefetch for submits: the task lookup, then the idempotency key lookups."""
+    """Yield the queries to prefetch for `submit` requests: their tasks, then their idempotency keys."""
     submits: list[Submit] = [
         submit for _, request in calls for submit in getattr(request, "submits", [request])
     ]
@@ -131,14 +131,17 @@ def _submit_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _tasks_read(task_ids: list[str]) -> Read:
-    """Return the query that loads tasks by id. It must match the query in `tasks.tasks_by_id`."""
+    """Return the query that loads tasks by id.
+
+    It must equal the query that `tasks.tasks_by_id` runs later, or the prefetched rows go unused.
+    """
     if len(task_ids) == 1:
         return Read("task_named", (task_ids[0],))
     return Read("each_task_named", (json_text(task_ids),))
 
 
 def _chained_claims(calls: Calls) -> Calls:
-    """Extract the claim from each `submit_and_claim` request that asks for at least one task."""
+    """Convert `submit_and_claim` requests to plain claim requests. Skip any that ask for no tasks."""
     return [
         (caller, similar_claims.claim_of(request))
         for caller, request in calls
@@ -149,10 +152,10 @@ def _chained_claims(calls: Calls) -> Calls:
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
     """Return `(kinds, effects, limit)`, the parameters for prefetching claimable tasks.
 
-    `kinds` and `effects` are JSON arrays of the task kinds and side effects that the first claim in `calls`
-    accepts. `limit` is the total number of tasks requested by that claim and others like it.
+    `kinds` and `effects` are the first claim's filters, as JSON arrays. `limit` is the total number of tasks
+    requested by all the claims that have the same API key and filters.
 
-    Return None if the first claim is not permitted.
+    Return None if the API key does not allow the first claim.
     """
     try:
         kinds, effects = (
@@ -172,7 +175,8 @@ def _queue_names(request: Claim) -> list[str]:
 def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
     """Yield the queries to prefetch on PostgreSQL for the claim requests in `calls`.
 
-    Prefetching applies only if the first request is for a single queue whose row is already cached.
+    The queries need the queue's id. So nothing is yielded if the first request names several queues, or if
+    its queue is not cached yet.
     """
     names = _queue_names(calls[0][1])
     queue: QueueRow | None = planner.recall("queue_named", name=names[0]) if len(names) == 1 else None
@@ -238,10 +242,10 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
-    """Yield `(query, result)` pairs that add the task inputs in `rows` to the query cache.
+    """Yield `(query, result)` cache entries for the task inputs that were loaded along with `rows`.
 
-    Task rows come with their input if it is small, and caching it saves a round trip later. If any row lacks
-    its input, yield nothing.
+    This saves a round trip later. Large inputs are not loaded with their rows. If any input is missing, yield
+    nothing, because the query has to run anyway.
     """
     briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
     if all(brief.brief is not None for brief in briefs):

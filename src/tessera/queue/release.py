@@ -14,8 +14,8 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     """End a live lease without counting a failure.
 
     The task becomes ready again, immediately or after a delay. Its running LLM calls (model jobs) are asked
-    to stop. After hitting a provider's rate limit, set `pause_seconds` to also keep similar tasks from
-    starting.
+    to stop. After hitting a provider's rate limit, set `pause_seconds` to also hold back other tasks with the
+    same resources (or, if it has none, the same kind).
     """
     queue_limits.check_pause_length(caller, request.pause_seconds)
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)

@@ -45,10 +45,7 @@ def packed_key(idempotency_key: str) -> bytes:
 
 
 def own_key(task_id: str, fencing_token: int) -> str:
-    """Return the default idempotency key for submitting a result: `<task id>:<fencing token>`.
-
-    The key can be computed from the arguments, so it is never stored.
-    """
+    """Return the default idempotency key for submitting a result: `<task id>:<fencing token>`."""
     return f"{task_id}:{fencing_token}"
 
 
@@ -64,7 +61,10 @@ def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> s
 
 
 def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
-    """Return the idempotency key hashes in `hashes` that are already stored for a removed task."""
+    """Return the idempotency key hashes in `hashes` that were used by tasks that are now deleted.
+
+    The hashes outlive their tasks, so that a repeated submit is still recognized.
+    """
     if not hashes or not _has_removals(tx):
         return set()
     keys = json_text([[digest, None, 0] for digest in hashes])
@@ -82,7 +82,7 @@ def of_tasks(tx: Transaction, task_ids: Iterable[str]) -> dict[str, list[Removed
 
 
 def visible(tx: Transaction, caller: Caller, task_id: str) -> list[RemovedTask]:
-    """Return the rows that retention kept when it removed a task.
+    """Return the records that remain of a task after the retention policy has deleted it.
 
     Return an empty list if the task belongs to a workspace (a tenant) that the caller cannot see.
     """
@@ -101,10 +101,7 @@ def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
 
 
 def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
-    """Look up results by idempotency key, among the tasks that retention has removed.
-
-    Return the results keyed by idempotency key.
-    """
+    """Find the results of deleted tasks by idempotency key. Return a map from each key to its result."""
     if not keys or not _has_removals(tx):
         return {}
     rows: list[RemovedTask] = tx.all("removed_tasks_keyed", keys=key_lookups(keys))
@@ -127,14 +124,14 @@ def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
 
 
 def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
-    """Raise `StaleLease` if the task was deleted by the retention policy. Otherwise do nothing."""
+    """Raise `StaleLease` if the retention policy has deleted the task, so no lease on it can be live."""
     if rows := visible(tx, caller, task_id):
         grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
         raise StaleLease(removal_message(rows[-1]))
 
 
 def key_lookups(keys: Sequence[str]) -> str:
-    """Encode idempotency keys as the parameter of the `removed_tasks_keyed` statement."""
+    """Encode idempotency keys as a JSON query parameter, for finding the deleted tasks that used them."""
     entries = []
     for key in keys:
         task_id, _, token = key.rpartition(":")
@@ -146,11 +143,14 @@ def key_lookups(keys: Sequence[str]) -> str:
 
 
 def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool) -> Receipt:
-    """Return the original receipt when a submit is repeated after retention has removed the task.
+    """Handle a submit for a task that retention has deleted, by returning the original receipt.
 
-    If the idempotency key is new, the submit is not a repeat and its lease is long gone, so raise
-    `StaleLease`. If another task used the key, raise `IdempotencyConflict`. Set `is_taken` if a task that
-    still exists has used the key.
+    Pass `is_taken=True` if the idempotency key is already known to belong to another task.
+
+    Raises:
+        NotFound: The task is unknown.
+        IdempotencyConflict: The idempotency key belongs to another task.
+        StaleLease: The idempotency key is new, so this is a late submit, not a repeat.
     """
     assert request.idempotency_key is not None
     rows = visible(tx, caller, request.task_id)

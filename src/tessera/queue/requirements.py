@@ -1,7 +1,7 @@
-"""Store the role and capabilities that an agent needs to claim a task (its *requirement*).
+"""Store task *requirements*: the role and capabilities that an agent needs to claim a task.
 
-Requirements are a multi-tenant feature: only tasks in a tenant's private queues have one. Each distinct
-requirement in a queue is stored once and identified by a number.
+Only multi-tenant (workspace) queues use requirements. Many tasks have the same requirement, so each distinct
+one is stored once per queue and has a numeric id.
 """
 
 from __future__ import annotations
@@ -19,14 +19,15 @@ Wanted = tuple[int, str, str]  # queue number, role id, and capabilities as a JS
 
 
 def capabilities_text(capabilities: Iterable[str]) -> str:
-    """Serialize capabilities so that equal sets produce the same text."""
+    """Serialize the capability names that a task requires of an agent, as a sorted JSON array."""
     return json_text(sorted(set(capabilities)))
 
 
 def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, int], list[RequirementRow]]:
-    """Look up or assign a numeric id for each (queue, role, capabilities) entry in `wanted`.
+    """Look up or assign a numeric id for each task requirement in `wanted`.
 
-    Return `(numbers, rows)`. `rows` holds the entries that are new, which the caller must insert.
+    A requirement is the role and capabilities that an agent needs to claim a task in a given queue. Return
+    `(ids, rows)`. `rows` holds the new requirements, which the caller must insert.
     """
     numbers: dict[Wanted, int] = {}
     missing: list[RequirementRow] = []
@@ -45,10 +46,10 @@ def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, in
 def inherited(
     tx: Transaction, parent: TaskRow, children: list[NewTask]
 ) -> tuple[list[NewTask], list[RequirementRow]]:
-    """Give the children the same required role and capabilities as their parent.
+    """Copy the parent's requirement (which agents may claim the task) to its children.
 
-    Return `(children, rows)`. Requirements are stored once per queue, so a child in another queue may need a
-    new row. The caller must insert these `rows`.
+    Return the updated children, and any new `requirements` rows that the caller must insert. A new row may be
+    needed when a child goes to a different queue.
     """
     if parent.requirement is None:
         return children, []

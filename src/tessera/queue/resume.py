@@ -20,9 +20,8 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
 
     The API key that parked the task cannot resume it, unless the key is an admin key.
 
-    `park` is optional, and guards against answering an outdated question. A task's `parks` field counts how
-    often it has stopped for input. Pass the value that you saw, and the request is rejected if it has
-    changed.
+    To avoid answering an outdated question, set the request's `park` to the task's `parks` counter (how often
+    it has stopped for input). The request is rejected if the counter has changed since you read it.
     """
     document = canonical(request.input, "input", INPUT_BYTES_MAX)
     task = resumable_task(tx, caller, request.task_id)
@@ -52,7 +51,7 @@ def resumable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
 def require_parked(tx: Transaction, task: TaskRow) -> None:
     """Raise `InvalidState` if the task is not parked (waiting for input).
 
-    The error says so if the task was already resumed, for example because someone submitted a form twice.
+    The message tells the user whether the task was already resumed, has ended, or has not asked yet.
     """
     if task.state == WAITING and task.wait_reason == INPUT:
         return

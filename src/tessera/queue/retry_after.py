@@ -10,7 +10,7 @@ from tessera.storage.port import Transaction
 def seconds_until_due(tx: Transaction, queue: QueueRow) -> int:
     """Return the number of seconds until the queue's next timed event, such as a retry or a lease expiry.
 
-    The result is a whole number from 1 to 30.
+    The result is rounded up, and clamped to between 1 and 30.
     """
     return seconds_until(tx.one("earliest_due", queue=queue.queue).value, tx.now)
 

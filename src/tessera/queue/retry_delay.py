@@ -1,4 +1,4 @@
-"""Exponential backoff with jitter for failed tasks. The caller supplies the random factor `u`."""
+"""Exponential backoff with jitter for failed tasks."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Stop the author of a code change from approving or rejecting that change.
 
-A review is a question that a waiting task asks, with a JSON Schema for the answer. The schema's `$comment`
-lists the ids of the tasks that produced the change. The authors are the API keys and workers that submitted
-those tasks. The check applies to every interface through which an answer can arrive.
+A code review is stored as a question, whose answer schema lists the ids of the tasks under review. An author
+is an API key or worker that submitted the result of one of those tasks. The check applies to every interface
+through which an answer can arrive.
 """
 
 from __future__ import annotations
@@ -26,29 +26,28 @@ _TAG: Final = "review-of "
 
 
 def tag(task_ids: Iterable[str]) -> str:
-    """Return the text that marks a question as a code review of the changes made by `task_ids`.
+    """Return the marker that identifies a question as a code review of the tasks in `task_ids`.
 
-    Every question can have a JSON Schema that its answer must match. Put this text in that schema's
-    `$comment`.
+    Put the marker in the `$comment` of the question's answer schema.
     """
     return _TAG + " ".join(task_ids)
 
 
 def named_in(schema: Any) -> list[str]:
-    """Return the ids of the tasks that a code review covers, or an empty list for other questions.
+    """Return the ids of the tasks under code review, as listed in the `$comment` of an answer schema.
 
-    A review is stored as a question. `schema` is the JSON Schema for its answer, and lists the ids in
-    `$comment`.
+    Return an empty list if the schema does not belong to a code review.
     """
     comment = schema.get("$comment") if isinstance(schema, dict) else None
     return comment.split()[1:] if isinstance(comment, str) and comment.startswith(_TAG) else []
 
 
 def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow, schema: str) -> None:
-    """Raise `Forbidden` if an agent, or the author of a change, tries to answer its code review.
+    """Raise `Forbidden` if the caller may not approve or reject a code change.
 
-    The author is the API key or `worker` that submitted the change. `parked` is the task that waits for the
-    answer, and `schema` is the answer's JSON Schema. Do nothing if the question is not a review.
+    Agents may not, and neither may the API key or `worker` that produced the change. `parked` is the task
+    that is waiting for the decision. Do nothing if `schema`, the JSON Schema for the answer, does not belong
+    to a code review.
     """
     if _TAG not in schema or not (task_ids := named_in(msgspec.json.decode(schema))):
         return
@@ -59,11 +58,11 @@ def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow,
     for key_id, name in _authors(tx, parked, task_ids):
         if key_id is not None and key_id == caller.key_id:
             raise Forbidden(
-                "this API key submitted the change, so it cannot decide on its review",
-                next="Use a key that no agent has: `tessera keys issue` creates one.",
+                "this API key submitted the change, so it cannot approve or reject the change",
+                next="Use a separate key for reviews. Create one with `tessera keys issue`.",
             )
         if name is not None and name == worker:
-            raise Forbidden("this worker wrote the change, so it cannot decide on its review")
+            raise Forbidden("this worker wrote the change, so someone else must review it")
 
 
 def refuse_in_client(answer: Any) -> None:
@@ -90,8 +89,8 @@ def _authors(
 ) -> Iterator[tuple[str | None, str | None]]:
     """Yield the (API key id, worker name) that submitted each completed task in `task_ids`.
 
-    Only the event log records the key. If a task's event has been deleted, assume that the author used the
-    same key as `parked`, the merge task that is waiting for the review.
+    Only the event log records the key. If the event has been deleted, fall back to the API key that requested
+    the review (`parked.parked_by`).
     """
     last = tx.one("last_seq").value or 0
     for task in tasks.tasks_by_id(tx, task_ids).values():

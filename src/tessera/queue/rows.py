@@ -115,8 +115,8 @@ class ReadyRow(TaskRow, frozen=True):
 class KeyHolder(Row, frozen=True):
     """The latest task that was enqueued with a given `unique_key`, which prevents duplicate tasks.
 
-    `after_end` says how long duplicates are blocked. A number means until that many microseconds after the
-    task succeeds. None means only until the task is claimed.
+    `after_end` is how many microseconds the task keeps blocking duplicates after it succeeds. If `after_end`
+    is None, the task stops blocking duplicates as soon as a worker claims it.
     """
 
     unique_key: str
@@ -137,7 +137,7 @@ class TaskKey(Row, frozen=True):
 
 
 class UniqueKey(Row, frozen=True):
-    """A row of the `unique_keys` table."""
+    """The deduplication key (`unique_key`) that a task holds in its queue."""
 
     serial: int
     queue: int
@@ -170,7 +170,7 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A waiting task, with counts of how many of its children and dependencies have just finished.
+    """A waiting task, and how many of its children and dependencies end in this transaction.
 
     The task may still be waiting for others.
     """
@@ -205,7 +205,7 @@ class BriefHash(Row, frozen=True):
 
 
 class OutcomeRow(Row, frozen=True):
-    """A task that another task waited for (a child or dependency), with its successful output."""
+    """The outcome of a child or dependency: its state and, if it succeeded, its output."""
 
     task_id: str
     kind: str
@@ -352,7 +352,10 @@ class RequirementRow(Row, frozen=True):
 
 
 class LeafRow(Row, frozen=True):
-    """The fields of a removed task that are hashed into one leaf of the Merkle tree of receipts."""
+    """The summary of a task's result that is kept after the task is deleted.
+
+    These fields are hashed into one leaf of a Merkle tree, so that the result can still be proved.
+    """
 
     leaf: int
     task: bytes
@@ -363,11 +366,10 @@ class LeafRow(Row, frozen=True):
 
 
 class RemovedTask(LeafRow, frozen=True):
-    """What remains of one attempt's result after retention has removed the task.
+    """A record of one result of a task that the retention policy has deleted.
 
-    A task has one such row for each submitted result. If the task ended without a result, the row holds its
-    final state. `found_by` is set only by queries that search by idempotency key, and holds the hash of the
-    matching key.
+    A task that ended without a result has one record, with its final state. In a search by idempotency key,
+    `found_by` is the hash of the key that matched.
     """
 
     removed_on: int
@@ -395,8 +397,8 @@ class NoteRow(Row, frozen=True):
 class QuestionRow(Row, frozen=True):
     """A question and its answer.
 
-    A task can be parked until its question is answered. `park_input` then holds the value that the task
-    resumed with: the answer, or a marker that the wait timed out.
+    If the task was suspended to wait for the answer, `park_input` is the value that it later resumed with:
+    the answer, or a timeout marker.
     """
 
     question: int

@@ -1,8 +1,8 @@
 """Normalize a JSON Schema for storage. Workers attach such schemas to the questions they ask.
 
 The stored text is canonical JSON, except that `properties` keep their order, which is the order of a form's
-fields. Validation rejects `$ref`, but Pydantic and msgspec generate it, so references to `$defs` are inlined
-here.
+fields. Tessera's validator does not support `$ref`, but Pydantic and msgspec generate it, so references to
+`$defs` are inlined here.
 
 Why: docs/decisions/json.md#input-schemas-have-bounded-cost
 """

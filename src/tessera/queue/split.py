@@ -1,4 +1,4 @@
-"""The `split` and `fan_out` operations, which turn a task into child tasks."""
+"""The `split` and `fan_out` operations, which create child tasks and make the parent wait for them."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> 
 def fan_out(tx: Transaction, runtime: Runtime, caller: Caller, request: FanOut) -> Children:
     """Create up to 10,000 child tasks and end the lease. The parent waits until every child has finished.
 
-    This is the large-scale form of the `split` operation. Unlike `split`, it does not cap the total number of
-    unfinished tasks in the tree, except in a workspace (a tenant with private queues).
+    Use this instead of `split` for large batches. `split` limits how many unfinished descendants a top-level
+    task can have. `fan_out` applies that limit only in a tenant's private (workspace) queues.
     """
     return _create_children(tx, runtime, caller, request)
 
@@ -76,10 +76,7 @@ def _create_children(tx: Transaction, runtime: Runtime, caller: Caller, request:
 
 
 def _briefs(request: Split | FanOut) -> list[str]:
-    """Validate the parts of a split request that need no database access.
-
-    Return the children's inputs as canonical JSON.
-    """
+    """Validate the children's ids, order and inputs, and return the inputs as canonical JSON."""
     named = [child.task_id for child in request.children if child.task_id is not None]
     if len(set(named)) < len(named):
         raise InvalidRequest("children: two children have the same task id")
@@ -151,12 +148,11 @@ def _uses(parent: TaskRow, child: Child) -> str | None:
 
 
 def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:
-    """Raise `InvalidRequest` if a child would not be in the same workspace (tenant) as its parent.
+    """Raise `InvalidRequest` if a child task breaks the rules of workspaces (tenants).
 
-    If the parent is in no workspace, the child must not be in one either.
-
-    A child in a workspace has two more requirements. Its kind must be `lite`, the only kind that workspaces
-    support. Its input must be an object with `title`, `brief` and optionally `input`.
+    The child must be in the same workspace as its parent, or both must be in none. In a workspace, `kind`
+    must be the string `lite`, and `brief` must have the form `{"title": ..., "brief": ...}`, with an optional
+    `input` field.
     """
     if queue.workspace_id != parent_queue.workspace_id:
         raise InvalidRequest(f"{place}.queue: must be in the same workspace as the parent's queue")

@@ -14,9 +14,9 @@ from tessera.storage.port import Overdue, Transaction
 
 
 class Resumption(Struct, frozen=True):
-    """The unsaved changes that resume a task that is waiting for input.
+    """A plan for resuming a waiting task with an answer. `write_resumption` saves it.
 
-    It contains the task's row before and after resuming, the input, and the question that the input answers.
+    `before` and `after` are the task's old and new rows. `document` is the answer, as JSON.
     """
 
     before: TaskRow
@@ -56,9 +56,9 @@ def resumption(
 ) -> Resumption:
     """Validate `document` as the input that `task` is waiting for, and return the changes to write.
 
-    Raise `InvalidRequest` if `document` does not match the schema that the task specified. `where` is the
-    field name for that error. If the input is a code review decision, raise `Forbidden` if it comes from an
-    agent or from the code's author.
+    Raises:
+        InvalidRequest: `document` does not match the task's schema. The message names the field `where`.
+        Forbidden: An agent or the code's author is trying to answer a code review.
     """
     if task.due is not None and task.due <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
@@ -86,10 +86,9 @@ def write_resumption(tx: Transaction, caller: Caller, resumed: Resumption, worke
 def write_answer(
     tx: Transaction, caller: Caller, question_id: str, answer: str | None, worker: str | None
 ) -> None:
-    """Store the answer to a question.
+    """Mark a question as answered, and store the answer.
 
-    If the answer resumes a waiting task, pass None for `answer`. The value is then already saved in the
-    record of that resume, and is not stored twice.
+    Pass None for `answer` if the value is already stored as the input that resumed the task.
     """
     values = dict(answer=answer, answered_by=worker or caller.name, answer_key=caller.key_id, now=tx.now)
     tx.write("answer_question", question_id=question_id, **values)

@@ -124,7 +124,8 @@ def _decide(
 ) -> Receipt:
     """Validate one `submit` request and return its receipt.
 
-    The result is added to `group`, which saves it later. A repeated request just gets its original receipt.
+    Nothing is written yet: the task's result is added to `group`, to be saved later. A repeated request just
+    gets its original receipt.
     """
     key = request.idempotency_key
     if key is None:
@@ -171,7 +172,7 @@ def _decide(
 
 
 def _results(tx: Transaction, keys: Sequence[str]) -> dict[str, ResultRow]:
-    """Return the stored results for the given idempotency keys."""
+    """Return the task results that were already submitted under these idempotency keys."""
     if len(keys) == 1:
         result = tx.one("result_keyed", idempotency_key=keys[0])
         return {} if result is None else {keys[0]: result}

@@ -1,6 +1,7 @@
 """Submit results and lease the next tasks in one transaction.
 
-The `submit_and_claim` operation is in `schedules/claim.py`, which adds schedules to this logic.
+The public `submit_and_claim` operation is in `schedules/claim.py`. It calls this module, and also enqueues
+the tasks of any due schedules.
 
 Why: docs/decisions/leases-and-claims.md#a-submit-can-carry-the-next-claim
 """
@@ -30,15 +31,16 @@ Claims = list[tuple[Caller, ClaimBatch]]
 class BehindWaitingClaims(SubmitAndClaim, frozen=True):
     """A `SubmitAndClaim` request that must not overtake workers who are already waiting for a task.
 
-    Submitting a result can unblock other tasks. When that may happen, this request skips its claim, so that
-    the waiting workers are served first.
+    A submit can make other tasks ready, and this request's claim would be the first to see them. The claim is
+    skipped in that case, so that the waiting workers get those tasks.
     """
 
 
 def without_claim(request: SubmitAndClaim) -> SubmitAndClaim:
     """Return a copy of `request` that submits its results but claims no new tasks.
 
-    The idempotency key is kept, so a retried request still gets back any leases that it was given before.
+    The copy keeps the idempotency key. If an earlier attempt at this request leased tasks, the copy still
+    returns those leases.
     """
     return structs.replace(request, limit=0)
 
@@ -49,7 +51,7 @@ def submit_and_lease(
     requests: Sequence[tuple[Caller, SubmitAndClaim]],
     schedules: ScheduleHooks,
 ) -> list[SubmittedAndClaimed]:
-    """Process `submit_and_claim` requests: submit all their results, then lease their next tasks."""
+    """Process `submit_and_claim` requests: save each worker's results, then lease it new tasks."""
     submits = submit.plan(
         tx, runtime, [(caller, entry) for caller, request in requests for entry in request.submits]
     )
@@ -73,18 +75,18 @@ def submit_and_lease(
 def _may_share(tx: Transaction, claims: Claims) -> bool:
     """Return True if any of the claims may be subject to a cross-queue limit.
 
-    Such a claim may have to wait for a global lock. The caller then saves the submitted task results first,
-    so that the wait does not delay them.
+    Such a claim may have to wait for a global lock. `submit_and_claim` therefore saves its task results
+    before claiming, so that the wait does not delay them.
     """
     names = {name for _, each in claims if each.limit for name in (each.queue, *(each.queues or ())) if name}
     return shared_usage.apply_to(tx, (tx.one("queue_named", name=name) for name in sorted(names)))
 
 
 def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
-    """Return True if saving the submitted results could change which tasks the claims receive.
+    """Return True if saving the results in `submits` could change which tasks `claims` receive.
 
-    Saving a result can make a task ready, such as a dependent or a retry. It can also end a lease that a
-    repeated claim (same idempotency key) would otherwise get back.
+    For example, a result can make a dependent task ready. It can also end a lease that a retried claim would
+    have returned.
     """
     keys = {request.idempotency_key for _, request in claims} - {None}
     return bool(submits.waiters) or any(
@@ -99,10 +101,10 @@ def _lease_afterwards(
     schedules: ScheduleHooks,
     written: SubmitGroup,
 ) -> list[Any]:
-    """Run the claims after the results have been written, and return each claim's outcome.
+    """Run the claim part of each `submit_and_claim` request, once the submit part is written.
 
-    If the database cannot run them now (Cloudflare D1 cannot read after a write), every outcome is None, and
-    the workers must claim again.
+    Return each claim's outcome. If the database cannot run the claims now (Cloudflare D1 cannot read after a
+    write), every outcome is None, and the workers must claim again.
     """
     claims = [
         (caller, similar_claims.claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))
@@ -124,8 +126,8 @@ def _lease(
 ) -> list[Any]:
     """Lease tasks for `claims`, and return the outcome of each claim.
 
-    To save submitted task results in the same step, pass them as `unwritten`. They are saved here, after the
-    tasks are chosen, because a transaction must finish all reads before its first write.
+    `unwritten` holds submitted task results that are not saved yet. This function saves them after choosing
+    the tasks, because a transaction must finish all reads before its first write.
     """
     wanted = [(caller, request) for caller, request in claims if request.limit]
     try:

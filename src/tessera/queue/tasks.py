@@ -121,9 +121,9 @@ def accessible_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 
 
 def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
-    """Return all queues sorted by name, except those in workspaces that the caller cannot see.
+    """Return all queues sorted by name, except the private queues of other tenants.
 
-    This function does not check whether the caller's API key may use each queue.
+    The result may include queues that the caller's API key has no permission for.
     """
     queues: list[QueueRow] = tx.all("all_queues")
     return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
@@ -170,11 +170,10 @@ def move_all(
     key_ids: Sequence[str | None],
     **data: object,
 ) -> None:
-    """Write the same change of state for several tasks.
+    """Move several tasks from one state to another, and log an `event` for each task.
 
-    Also update the leases, task counts, timers and event log. All tasks must have the same old state and the
-    same new state. Each event identifies the lease that began or ended, and the API key that caused the
-    change.
+    All tasks must have the same old state and the same new state. Leases, task counts and timers are updated
+    too. `key_ids` gives the API key that caused each change.
     """
     old_state, new_state = before[0].state, after[0].state
     assert event in states.TASK[old_state, new_state], event
@@ -229,8 +228,8 @@ def save(tx: Transaction, after: TaskRow) -> None:
 def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
     """Write the edited settings of a task that is not leased.
 
-    The task keeps its state. If the task moves to another queue, the task counts of both queues are updated.
-    The task's new lane (combination of queue, kind and effect class) must already exist.
+    The task keeps its state. If it moves to another queue, the task counts of both queues are updated. Before
+    such a move, create any missing `lanes` row with `add_lanes`.
     """
     tx.save("edit_task", after)
     if before.state == READY:
@@ -246,7 +245,10 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
 
 
 def next_due(task: TaskRow | NewTask) -> int | None:
-    """Return the next time at which an unleased task will start, time out or be cancelled automatically."""
+    """Return when an unleased task's next timer fires, or None if it has no timer.
+
+    The timer can be a start delay, a deadline for input, or an automatic cancellation.
+    """
     if task.state in ENDED or task.cancel_at is None:
         return task.due
     return task.cancel_at if task.due is None else min(task.due, task.cancel_at)
@@ -280,8 +282,8 @@ def add_all(
     """Insert new tasks and their inputs, update the task counts, and record an event for each task.
 
     `data` is the JSON event data, keyed by task id. Each dependency must already exist or come earlier in
-    `new`. If a task is the first in its queue with its kind and side effects, the caller must call
-    `add_lanes` beforehand.
+    `new`. Call `add_lanes` first, so that the `lanes` table has a row for each task's queue, kind and effect
+    class.
     """
     if not new:
         return

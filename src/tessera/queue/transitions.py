@@ -61,9 +61,9 @@ class NewTask(Struct, frozen=True):
 
     @property
     def due(self) -> int | None:
-        """The time at which the task's delay ends.
+        """The time at which the task becomes claimable, if only a start delay is holding it back.
 
-        None if the task has no delay, or if it is still waiting for children or dependencies.
+        None if the task has no delay, or has unfinished children or dependencies.
         """
         return None if self.pending_deps or self.pending_children else self.not_before
 
@@ -98,8 +98,8 @@ def leased(
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """Extend a lease after a heartbeat. Only the expiry time changes.
 
-    The new expiry time comes from the queue's heartbeat settings. In a tenant's private queue, where agents
-    choose the length of their leases, a heartbeat never moves the expiry earlier.
+    The new expiry time comes from the queue's heartbeat settings. In a tenant's private queue, an agent may
+    have asked for a longer lease than that, and then keeps the later expiry time.
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
@@ -126,9 +126,9 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
 
 def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_seconds: int) -> TaskRow:
-    """Lease a ready task to the agent that won it in a lite claim.
+    """Lease a ready task to the agent whose bid for it won.
 
-    In a lite claim, agents compete for a task by writing to an ordered log, and the order decides who wins.
+    This is for lite claims, in which agents bid for tasks on a public, ordered log.
     """
     until = now + lease_seconds * SECOND_US
     return replace(
@@ -151,8 +151,8 @@ def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_second
 def voided(task: TaskRow, now: int) -> TaskRow:
     """Increment a ready task's fencing token, so that earlier bids for the task become invalid.
 
-    This is for lite claims, where agents bid for a task by writing its current token to an ordered log. It is
-    used when the bidding ends without any agent getting the lease.
+    Use this when agents have bid for the task (in a lite claim), but none of them got the lease. Each bid
+    names the token that it was made for.
     """
     return replace(task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1)
 
@@ -223,7 +223,7 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskR
 def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
     """Make a task wait for the given number of additional children and dependencies.
 
-    This is needed when a failed child or dependency is requeued.
+    When a failed child or dependency is requeued, the task must wait for the replacement.
     """
     more = replace(
         task,
@@ -235,10 +235,7 @@ def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
 
 
 def started(task: TaskRow, now: int) -> TaskRow:
-    """End a task's wait, so that it can start: make it ready.
-
-    The task keeps waiting if a child or dependency is unfinished.
-    """
+    """Make a task ready, unless it must still wait for an unfinished child or dependency."""
     if (reason := _wait_reason(task)) is not None:
         return replace(_with_state(task, now, WAITING), wait_reason=reason)
     due = None if task.not_before is None else _if_future(task.not_before, now)
@@ -305,7 +302,7 @@ def _with_state(task: TaskRow, now: int, state: int) -> TaskRow:
 
 
 def _wait_reason(task: TaskRow | NewTask) -> int | None:
-    """Return `CHILDREN` or `DEPENDENCIES` if the task has unfinished ones, otherwise None.
+    """Return what a task must wait for: `CHILDREN`, `DEPENDENCIES`, or None if all have finished.
 
     Do not call this for a task that is waiting for input.
     """

@@ -65,8 +65,7 @@ def holds_key(holder: KeyHolder, now: int) -> bool:
 def after_end(spec: TaskSpec) -> int | None:
     """Return how long a task keeps blocking duplicates after it succeeds, in microseconds.
 
-    Return None if the spec has `unique_until="claimed"`. Such a task stops blocking duplicates earlier, when
-    a worker claims it.
+    Return None for `unique_until="claimed"`, where blocking ends as soon as a worker claims the task.
     """
     if spec.unique_until == CLAIMED:
         return None
@@ -94,10 +93,10 @@ class Inheritance:
         self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Return a copy of the task `new` that inherits the failed task's `unique_key`, if any.
+        """Return a copy of `new`, the replacement for a failed task, with that task's `unique_key`.
 
-        `lineage` lists the serials (row numbers) of all tasks in the failed task's chain of requeues. Call
-        `load` with those serials first. Raises `InvalidState` if another task holds the key.
+        `lineage` lists the serials (row numbers) of the failed task and its earlier runs, and must have been
+        passed to `load`. Raise `InvalidState` if another task now holds the key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:
@@ -116,7 +115,7 @@ class Inheritance:
 
 
 class Move(Struct, frozen=True):
-    """A pending update that transfers a task's deduplication key (`unique_key`) to another queue."""
+    """A pending update that makes a task's `unique_key` follow the task to another queue."""
 
     old: UniqueKey
     queue: int
@@ -126,16 +125,16 @@ class Move(Struct, frozen=True):
     unique_before: int
 
     def write(self, tx: Transaction) -> None:
-        """Free the unique key in the old queue, and assign it to the task in the new queue."""
+        """Transfer the moved task's deduplication key from its old queue to its new queue."""
         tx.save("free_unique_key", self.old)
         tx.save("hold_unique_key", self)
 
 
 def moved(tx: Transaction, moving: Sequence[TaskRow]) -> tuple[list[Move], dict[str, str]]:
-    """Work out how to transfer the `unique_key` of each task that is moving to another queue.
+    """Plan the transfer of each task's `unique_key` to the queue that the task is moving to.
 
-    Pass the rows as they will be after the move. Return `(moves, conflicts)`. A task cannot move if a task in
-    the new queue holds the same key. `conflicts` maps the id of each such task to the id of the holder.
+    Each row in `moving` must already name the new queue. Return `(moves, conflicts)`. `conflicts` lists the
+    tasks whose key is already taken in the new queue, as `{task id: id of the task that has the key}`.
     """
     by_serial = {task.serial: task for task in moving}
     keys: list[UniqueKey] = tx.all("keys_of_tasks", serials=json_text(sorted(by_serial))) if moving else []
@@ -163,6 +162,6 @@ def validate_uniqueness(spec: TaskSpec) -> None:
         raise InvalidRequest("unique_key: required when unique_until or unique_seconds is set")
     if spec.unique_until == CLAIMED and spec.unique_seconds:
         raise InvalidRequest(
-            "unique_seconds: cannot be combined with unique_until 'claimed', because it blocks duplicates "
-            "after the task succeeds: omit one of the two"
+            "unique_seconds: cannot be combined with unique_until 'claimed', which stops blocking duplicates "
+            "as soon as the task is claimed: omit one of the two"
         )

@@ -52,9 +52,9 @@ def submit_and_claim(
 ) -> SubmittedAndClaimed:
     """Submit several results and lease up to `limit` tasks, in one request and one commit.
 
-    The results are saved even if no task can be claimed. The claim never waits and never returns an error. If
-    it is skipped or fails, `leases` is empty and `retry_after_seconds` is 0. In that case, call `claim_batch`
-    to get the tasks or the error.
+    The results are saved even if no task can be claimed. The claim does not wait for tasks, and its errors
+    are not reported. If `leases` is empty, call `claim_batch` after `retry_after_seconds` to get tasks or see
+    the error.
 
     Repeating the request returns the original receipts and the leases that are still live.
     """
@@ -71,7 +71,7 @@ def submits_and_claims(
 def _require_current(tx: Transaction, runtime: Runtime, queue: int) -> None:
     """Interrupt the claim if one of the queue's schedules is due, by raising `Overdue`.
 
-    The engine then enqueues the scheduled tasks and reruns the claim.
+    The claim is rerun automatically once the scheduled tasks have been enqueued.
     """
     clock: SlotClock = tx.one("slot_clock", queue=queue)
     if (clock.next_at is not None or clock.settled_at is not None) and is_due(clock, wall_clock(runtime)):

@@ -1,4 +1,4 @@
-"""Create the tasks of schedules that are due.
+"""Create a task whenever a schedule is due.
 
 This code runs in the background maintenance job, and also whenever a worker asks for a task.
 
@@ -93,7 +93,7 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
     except InvalidRequest as error:
         raise InvalidRequest(f"task: {error.detail}") from error
     if spec.task_id is not None or spec.depends_on:
-        raise InvalidRequest("task: omit task_id and depends_on, which a scheduled task cannot specify")
+        raise InvalidRequest("task: a scheduled task cannot have `task_id` or `depends_on`: omit them")
     return replace(spec, task_id=task_id, depends_on=[] if depends_on is None else [depends_on])
 
 
@@ -113,7 +113,10 @@ class Slots(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """The planned changes for one due schedule: the updated row, and the tasks to skip or cancel."""
+    """The planned result of running one due schedule.
+
+    It has the schedule's updated row, the runs that are skipped, and any earlier run to cancel.
+    """
 
     row: ScheduleRow  # as it will be saved
     skipped: Sequence[str]  # ids of tasks that are not created
@@ -155,11 +158,10 @@ class Plan(Struct, frozen=True):
 
 
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
-    """Work out which tasks to create and cancel for the due schedules in `page`.
+    """Work out which tasks to create for the due schedules in `page`, and which earlier runs to cancel.
 
-    The result may cover only the first few schedules. The rest stay due, and a later call handles them. The
-    batch is cut short if a task is rejected or if two schedules affect the same task, so that the outcome is
-    the same as handling the schedules one by one.
+    The plan may cover only the first few schedules, for example if two of them affect the same task. The rest
+    stay due, and a later call handles them.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
     while True:
@@ -202,9 +204,10 @@ def _plan_together(
 
 
 def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
-    """Return the specs of the tasks to create for a due schedule, applying its `overlap` setting.
+    """Return the specs of the tasks to create for a due schedule.
 
-    `before` is the schedule's previous task. It is None if there is no such task or the task has ended.
+    `before` is the schedule's previous task if that is still unfinished, and otherwise None. The schedule's
+    `overlap` setting decides how an unfinished task affects the new runs.
     """
     row, wanted = slots.row, slots.task_ids
     if row.overlap in ("skip", "cancel"):  # one task at a time, so keep only the last slot
@@ -218,10 +221,10 @@ def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
 
 
 def _interfere(planned: Plan, unfinished: list[TaskRow | None]) -> bool:
-    """Return True if cancelling one schedule's previous run would also cancel another's.
+    """Return True if the plan cancels a task that more than one schedule is tracking.
 
-    A schedule whose `overlap` is `cancel` cancels its unfinished task when it is due again. Two schedules can
-    share that task if they use the same `unique_key`.
+    A schedule with `overlap="cancel"` cancels its unfinished task when it is due again. Two schedules can
+    have the same task if they use the same `unique_key`.
     """
     if planned.cancelled is None:
         return False
@@ -252,8 +255,8 @@ def _unfinished(tx: Transaction, rows: list[ScheduleRow]) -> dict[str, TaskRow]:
 def _due_slots(row: ScheduleRow, times: Times, now: int) -> list[int]:
     """Return the scheduled times for which a task should be created now.
 
-    A time that is more than a minute in the past counts as missed. The schedule's `missed` setting decides
-    which missed times still get a task.
+    For times that are more than a minute in the past, the schedule's `missed` setting decides whether to
+    catch up.
     """
     if row.settled_at <= now + LATE_US:
         slots = latest_slots(times, row.settled_at, now, MISSED_SLOTS_MAX)

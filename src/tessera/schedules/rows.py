@@ -8,7 +8,8 @@ from tessera.core.rows import Row
 class ScheduleRow(Row, frozen=True):
     """A stored schedule.
 
-    Its times are wall-clock times, which can jump back, unlike the timestamps of tasks and events.
+    Its times follow the system clock, which can be set back. Task and event timestamps differ in that they
+    never decrease.
     """
 
     name: str
@@ -27,7 +28,7 @@ class ScheduleRow(Row, frozen=True):
 
 
 class SlotClock(Row, frozen=True):
-    """The next due time and the last processing time across a set of schedules."""
+    """When any of a set of schedules is next due (`next_at`), and when one last ran (`settled_at`)."""
 
     next_at: int | None
     settled_at: int | None

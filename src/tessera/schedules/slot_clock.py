@@ -13,8 +13,8 @@ LATE_US = SLOT_LATE_SECONDS * SECOND_US
 def wall_clock(runtime: Runtime) -> int:
     """Return the wall-clock time in microseconds, rounded down to a whole second.
 
-    Schedules are only due on whole seconds, so no precision is lost. The time is used as a query parameter,
-    and rounding lets an operation that is rerun within the same second send the same query.
+    Schedules are only due on whole seconds, so no precision is lost. Rounding keeps query parameters stable,
+    so an operation that is rerun can reuse cached query results.
     """
     return runtime.now_us() // SECOND_US * SECOND_US
 
@@ -22,8 +22,8 @@ def wall_clock(runtime: Runtime) -> int:
 def is_due(clock: SlotClock, now: int) -> bool:
     """Return True if the schedules need processing at `now`.
 
-    They do if a run is due. They also do if the wall clock was set back, because their next run times must
-    then be recomputed.
+    That is the case when a run is due. It is also the case after the system clock was set back, because the
+    next run times must be recomputed.
     """
     if clock.next_at is not None and clock.next_at <= now:
         return True
@@ -31,5 +31,5 @@ def is_due(clock: SlotClock, now: int) -> bool:
 
 
 def next_of_all(tx: Transaction, runtime: Runtime) -> SlotClock:
-    """Return the next due time and the last processing time across all schedules in the store."""
+    """Return when any schedule in the store is next due, and when a schedule last ran."""
     return tx.one("slot_clock_of_all")

@@ -104,11 +104,10 @@ def _slots(times: Times, after: int) -> Iterator[int]:
 
 
 def _start_of_last(times: Times, until: int, most: int) -> int:
-    """Return a time from which a forward search will find the latest runs before `until`.
+    """Return a time that is earlier than the schedule's last `most` runs before `until`.
 
-    `most` is the number of runs wanted. The result may be earlier than necessary. For a cron expression it
-    has a margin of one day, because CronSim handles daylight saving changes differently when it searches
-    backward.
+    The caller lists the runs from that time onwards. The result may be earlier than necessary: for a cron
+    expression, it has a one-day margin for daylight saving changes.
     """
     if times.every_seconds is not None:
         return until - (most + 1) * times.every_seconds * SECOND_US

@@ -1,8 +1,7 @@
 """Requeue, cancel or dismiss many tasks at once. Each bulk change gets an id, which is used to undo it.
 
-A change may span any number of transactions. Every event that the change writes contains the change id. The
-id encodes the time of the first transaction, so an undo knows where to start searching the event log. Nothing
-else needs to be stored.
+A bulk change may span many transactions. Its only record is the event log, where each of its events carries
+the change id. The id encodes the start time, so an undo knows where in the log to begin searching.
 """
 
 from __future__ import annotations
@@ -46,8 +45,8 @@ DISMISSED: Final = "dismissed: it needs nobody"
 def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: RequeueTasks) -> Requeued:
     """Retry dead or cancelled tasks by creating a new copy of each. The originals keep their state.
 
-    A task is skipped if it was already requeued or cannot be. The response lists the reasons in
-    `passed_over`.
+    A task is skipped if it was already requeued or cannot be requeued. The response's `passed_over` field
+    gives the reason for each skipped task.
     """
     grants.require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
@@ -79,7 +78,8 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
 def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: CancelTasks) -> CancelledTasks:
     """Cancel tasks and their unfinished descendants in one transaction.
 
-    A task that cannot be cancelled is skipped. The response lists the reasons in `passed_over`.
+    A task that cannot be cancelled is skipped. The response's `passed_over` field gives the reason for each
+    skipped task.
     """
     grants.require_admin(caller)
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
@@ -104,8 +104,8 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Can
 def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: DismissTasks) -> Dismissed:
     """Mark dead tasks as needing no attention.
 
-    The tasks stay dead, but are excluded from `failures` and from searches that set `unresolved`. A task that
-    is not dead is skipped. The response lists the reasons in `passed_over`.
+    The tasks stay dead, but are no longer reported as unresolved failures. A task that is not dead is
+    skipped. The response's `passed_over` field gives the reason for each skipped task.
     """
     grants.require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
@@ -121,9 +121,10 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Di
 
 
 def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange) -> Change:
-    """Return the tasks that a bulk change affected. `tessera tasks undo` uses them to reverse the change.
+    """List the tasks that a bulk requeue, cancel, dismissal or edit affected.
 
-    Each call searches up to 500,000 events. Cancelled tasks are listed oldest first.
+    `tessera tasks undo` uses the list to reverse the change. The tasks are found in the event log, and each
+    call searches up to 500,000 events.
     """
     grants.require_admin(caller)
     last = tx.one("last_seq").value or 0
@@ -155,7 +156,7 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange
 
 
 def new_id(tx: Transaction, runtime: Runtime) -> str:
-    """Return a new change id that encodes the current time."""
+    """Return a new id for a bulk change, such as a bulk cancel. The id encodes the current time."""
     return f"c_{tx.now:015x}{runtime.new_id('')[-8:]}"
 
 
@@ -202,8 +203,8 @@ def _may_cancel(caller: Caller, row: TaskRow) -> None:
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:
     """Find the tasks that have started. Map each task's id to a reason, such as "a worker has claimed it".
 
-    A requeued parent task can have children before the parent itself is claimed. Such a parent counts as
-    started as soon as one of its children is claimed.
+    A task also counts as started if one of its unfinished descendants has been claimed. This can happen when
+    a parent is requeued together with its children.
     """
     started = {row.task_id: "a worker has claimed it" for row in rows if row.attempts}
     for row in rows:

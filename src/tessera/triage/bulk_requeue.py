@@ -1,9 +1,8 @@
 """Split a requeue of many tasks into transactions, in an order that keeps their workflow intact.
 
-A requeue replaces each task with a new task, its successor. Suppose that task A waits for task B, which is a
-failed child or dependency. A's successor can wait for B's successor only if that one already exists. So B
-must be requeued before A, or in the same transaction. Otherwise a worker could claim A's successor between
-two transactions, and run it without B's result.
+A requeue replaces each failed task with a new task. If task A waits for task B (a child or dependency), B
+must be requeued before A or in the same transaction. If A came first, a worker could run the new A before the
+new B exists.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from tessera.triage.models import Requeued
 
 
 class BulkRequeue:
-    """Splits a requeue of any number of tasks into `requeue_tasks` requests, and combines the responses.
+    """Requeues any number of tasks in batches, and combines the responses.
 
     To use it, send each request that `next_request()` returns, and pass the response to `record`. The class
     does no I/O, so that the library, the async client and the web UI can share it.

@@ -55,9 +55,8 @@ def cause_of(error: str | None) -> str:
 def truncate_error(error: str, *, keep_end: bool = False) -> str:
     """Truncate an error to the maximum size that a task can store.
 
-    Keep the beginning of the text, or the end if `keep_end` is true. Failures are grouped by their error
-    text. If truncating would move this error to another group, add a header that identifies the original
-    group.
+    Keep the beginning of the text, or the end if `keep_end` is true. Reports group failures by a fingerprint
+    of the error text. If truncation changes the fingerprint, a header with the original one is added.
     """
     data = error.encode(errors="replace")
     if len(data) <= ERROR_BYTES_MAX:
@@ -78,8 +77,8 @@ def truncate_error(error: str, *, keep_end: bool = False) -> str:
 def error_excerpt(error: str) -> str:
     """Shorten an error for display in a list.
 
-    Returns the beginning of the error. If the beginning omits what went wrong, returns the error's one-line
-    summary instead.
+    Return the beginning of the error if it contains the main message. Otherwise, as with a long traceback,
+    return the one-line summary from `error_summary`.
     """
     beginning = error[:ERROR_SHOWN_CHARS_MAX]
     if beginning == error:

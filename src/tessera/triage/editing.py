@@ -98,7 +98,8 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
 def _move_statistics(tx: Transaction, moved: list[Edit]) -> None:
     """Update the per-queue statistics (backlog size and LLM cost) for tasks that changed queue.
 
-    Statistics are normally derived from the event log, but an `edited` event does not name the old queue.
+    Statistics are normally derived from the event log. The log does not record which queue a task left, so a
+    move must update them directly.
     """
     if not moved:
         return
@@ -146,9 +147,9 @@ def _edit(
 
 
 def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> list[Edit]:
-    """Drop the edits that would cancel a task before its start delay ends, and return the rest.
+    """Return the valid edits: those that leave the task's deadline later than its earliest start.
 
-    The reason for each dropped edit is added to `passed_over`.
+    Each rejected edit is added to `passed_over`, with the reason.
     """
     for edit in edits:
         start, end = edit.after.not_before, edit.after.cancel_at
@@ -161,9 +162,10 @@ def _with_time_to_start(edits: Sequence[Edit], passed_over: dict[str, str]) -> l
 
 
 def _instant(tx: Transaction, seconds: float | None, before: int | None) -> int | None:
-    """Return the new value of a time field: `seconds` from now.
+    """Return the time `seconds` from now, as the new value of a task's start time or deadline.
 
-    `seconds=0` clears the field and returns None. `seconds=None` keeps the old value, `before`.
+    If `seconds` is 0, return None, which clears the field. If `seconds` is None, return the old value,
+    `before`.
     """
     if seconds is None:
         return before
@@ -208,8 +210,8 @@ def _where_allowed(
 ) -> list[Edit]:
     """Return the edits that the caller is allowed to make, and report the others in `passed_over`.
 
-    To move a task, the caller needs access to the new queue. No task can move into or out of a workspace's
-    queue.
+    To move a task, the caller needs access to the new queue. No task can move into or out of a tenant's
+    private queue.
     """
     allowed = []
     for edit in edits:

@@ -1,8 +1,7 @@
 """Find the lines of an error text that say what went wrong.
 
-An error may be one message, a Python traceback, the output of a test run or a whole log. The running time is
-linear in the text's length, because every regular expression here is either matched once per line or is a
-plain list of words.
+An error may be one message, a Python traceback, the output of a test run or a whole log. Logs can be large,
+so keep the regular expressions here linear in the length of the text.
 """
 
 from __future__ import annotations
@@ -114,10 +113,10 @@ def _exceptions(lines: list[str]) -> list[str]:
 
 
 def _messages(lines: list[str]) -> list[str]:
-    """Return the first and last error messages in a log.
+    """Pick up to three error messages from a log.
 
-    Lines that start with a prefix such as `Error:` are preferred over lines that only mention an error. The
-    log's opening line is included too if it mentions an error.
+    They are the first error, the last error and, if it mentions an error, the log's first line. Lines that
+    start with a prefix such as `Error:` are preferred over lines that only mention an error.
     """
     outer = [number for number, line in enumerate(lines) if not line[0].isspace()] or [0]
     mention = [number for number in outer if _MENTIONS_ERROR.search(lines[number])] or outer[:1]

@@ -160,10 +160,10 @@ class TaskScan:
         return self._error is None or self._error in (row.last_error or "").casefold()
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
-        """Return the dead tasks whose error has the cause id `cause`, which identifies similar errors.
+        """Return the dead tasks whose error has the fingerprint `cause`.
 
-        A task also matches if an open alert lists it under `cause`. This keeps alerts working after an
-        upgrade that changes how cause ids are computed.
+        An upgrade can change how fingerprints are computed. So that older alerts still find their tasks, a
+        task also matches if an open alert recorded it with this fingerprint.
         """
         dead = [row for row in rows if row.state == DEAD]
         others = {row.serial for row in dead if cause_of(row.last_error) != cause}

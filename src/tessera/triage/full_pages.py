@@ -25,7 +25,7 @@ def full_page(
 
 
 def is_short(page: FoundTasks, limit: int) -> bool:
-    """Return True if a page has room left and there are more tasks to scan."""
+    """Return True if a search stopped early: the page has fewer than `limit` tasks, but more may follow."""
     return page.next is not None and len(page.tasks) < limit
 
 

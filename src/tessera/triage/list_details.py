@@ -21,7 +21,7 @@ _PARSED_CHARS_MAX: Final = 20_000  # a match beyond these is shown in its JSON t
 
 
 class AskDetails(Struct, frozen=True):
-    """A request for extra details about the tasks in a page of search results.
+    """A request for the cost and a matching excerpt of each task in a page of search results.
 
     `words_by_task` maps each task id to the search words to find in that task. Access is not checked again,
     so pass only tasks that the caller's own search returned.

@@ -156,10 +156,11 @@ class FailureGroup(Answer, frozen=True):
 
 
 class FailureGroups(Answer, frozen=True):
-    """The dead tasks that were neither requeued nor dismissed, grouped by error, largest group first.
+    """The dead tasks that still need attention, grouped by error, largest group first.
 
-    `looked` is the number of dead tasks scanned. The scan starts at the newest task. `next` is the cursor to
-    continue from, or null at the end.
+    Tasks that were requeued, or marked as needing no attention, are left out. `looked` is the number of dead
+    tasks scanned. The scan starts at the newest task. `next` is the cursor to continue from, or null at the
+    end.
     """
 
     failures: list[FailureGroup]
@@ -171,7 +172,8 @@ class FailureGroups(Answer, frozen=True):
 class RequeueTasks(Model, frozen=True):
     """A request to requeue dead or cancelled tasks.
 
-    Pass the `change_id` of an earlier response to group both requests, so that they can be undone together.
+    To make several requests undoable as one change, pass the `change_id` from the first response in the later
+    requests.
     """
 
     task_ids: TaskIds
@@ -184,7 +186,8 @@ class RequeueTasks(Model, frozen=True):
 class CancelTasks(Model, frozen=True):
     """A request to cancel tasks.
 
-    Pass the `change_id` of an earlier response to group both requests, so that they can be undone together.
+    To make several requests undoable as one change, pass the `change_id` from the first response in the later
+    requests.
     """
 
     task_ids: TaskIds
@@ -196,8 +199,8 @@ class CancelTasks(Model, frozen=True):
 class DismissTasks(Model, frozen=True):
     """A request to mark dead tasks as needing no attention.
 
-    Set `dismissed` to false to remove the mark. Pass the `change_id` of an earlier response to group both
-    requests, so that they can be undone together.
+    Set `dismissed` to false to remove the mark. To make several requests undoable as one change, pass the
+    `change_id` from the first response in the later requests.
     """
 
     task_ids: TaskIds
@@ -208,8 +211,8 @@ class DismissTasks(Model, frozen=True):
 class EditTasks(Model, frozen=True):
     """A request to edit ready or waiting tasks.
 
-    Each response has a `change_id`. Pass it as `undo` to revert that edit. Or pass it as `change_id` to group
-    this edit with that one, so that they can be undone together.
+    To revert an earlier edit, set `undo` to the change id from its response. To make several requests
+    undoable as one change, pass the first response's id as `change_id` in the later requests.
     """
 
     task_ids: TaskIds
@@ -262,7 +265,7 @@ class CancelledTasks(Answer, frozen=True):
 
 
 class Dismissed(Answer, frozen=True):
-    """The result of dismissing dead tasks.
+    """The result of marking dead tasks as needing no attention.
 
     `passed_over` gives the reason for each skipped task. `change_id` can be used to undo the dismissal.
     """
@@ -275,12 +278,10 @@ class Dismissed(Answer, frozen=True):
 class Undone(Answer, frozen=True):
     """The result of undoing a bulk change.
 
-    Which field is filled depends on the change that was undone:
-
-    - A requeue: `cancelled` lists the new tasks, which are now cancelled.
-    - A cancel: `requeued` maps each cancelled task's id to the id of its replacement.
-    - Dismissing dead tasks: `recalled` lists the tasks that are reported as failures again.
-    - An edit: `restored` lists the tasks that have their earlier values again.
+    - After undoing a requeue, `cancelled` lists the replacement tasks that were cancelled.
+    - After undoing a cancel, `requeued` maps each cancelled task's id to its replacement's id.
+    - After undoing a dismissal, `recalled` lists the dead tasks that need attention again.
+    - After undoing an edit, `restored` lists the tasks that have their earlier values again.
 
     `passed_over` gives the reason for each skipped task.
     """
@@ -294,9 +295,9 @@ class Undone(Answer, frozen=True):
 
 
 class AskChange(Model, frozen=True):
-    """A request for the tasks that a bulk change affected.
+    """A request for the tasks that a bulk requeue, cancel, dismissal or edit affected.
 
-    The results are paginated. For the next page, set `beyond` to the `next` cursor of the previous response.
+    `beyond` is the pagination cursor: pass the previous response's `next` value.
     """
 
     change_id: ChangeId
@@ -360,8 +361,8 @@ class WorkerView(Answer, frozen=True):
 class Workers(Answer, frozen=True):
     """A page of workers, sorted by name.
 
-    `next` is the cursor of the next page, or null at the end. If `whole` is false, there were too many leases
-    to read, so some workers or tasks are missing.
+    `next` is the cursor of the next page, or null at the end. The list is built by scanning leases. If the
+    scan hit its size limit, `whole` is false and some workers or tasks are missing.
     """
 
     workers: list[WorkerView]
@@ -392,8 +393,9 @@ class Cost(Answer, frozen=True):
 class Costs(Answer, frozen=True):
     """The costs of LLM calls (model jobs), broken down by queue, worker, model and UTC day.
 
-    `days` starts with the latest day. The other lists start with the highest cost. `looked` is the number of
-    calls included. `whole` is false if there were too many calls, so that only the newest were included.
+    The `days` list starts with the latest day. The other lists start with the highest cost. The `looked`
+    field counts the calls included. If there were too many calls, only the newest are included, and the
+    `whole` field is false.
 
     `tokens` is the total number of tokens used. It covers only tasks that still exist, because token counts
     are not kept when old tasks are deleted.

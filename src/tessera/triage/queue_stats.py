@@ -1,4 +1,4 @@
-"""Queue statistics for the web UI: recent throughput and resolved dead tasks."""
+"""Queue statistics for the web UI: recent throughput, and dead tasks that need no more attention."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ class RecentThroughput(Struct, frozen=True):
 def recent_throughput(
     tx: Transaction, runtime: Runtime, caller: Caller, request: int | None
 ) -> RecentThroughput:
-    """Count the completed tasks per queue and minute.
+    """Count how many tasks each queue completed in each minute.
 
-    `request` is an event's sequence number: only later events are counted. If it is None, count the last
-    hour, searching at most 500,000 events.
+    `request` is a cursor into the event log: only events after that sequence number are counted. Pass None to
+    count the last hour, up to 500,000 events.
     """
     last = tx.one("last_seq").value or 0
     place, since = request, None
@@ -58,7 +58,7 @@ def recent_throughput(
 
 
 def resolved_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
-    """Count the dead tasks that were requeued or dismissed, keyed by queue name.
+    """Count each queue's dead tasks that were requeued or marked as needing no attention.
 
     Only the newest 5,000 dead tasks of each task kind are checked. Older dead tasks are not counted.
     """

@@ -15,8 +15,8 @@ _EVENTS_READ_MAX: Final = 20_000
 class Snapshot(Struct, frozen=True):
     """The latest event number (`seq`), and the queues that have changed since an earlier snapshot.
 
-    `changed` is a set of queue names. It contains None if a store-wide event occurred. If `changed` itself is
-    None, the changes are unknown, so assume that everything changed.
+    `changed` is the set of queue names, or None if the changes are unknown. Within the set, the entry None
+    stands for an event that belongs to no queue.
     """
 
     seq: int

@@ -38,16 +38,17 @@ class RootCause(Struct, frozen=True):
 
     @property
     def count(self) -> int:
-        """The number of tasks that died of this error, plus the tasks that died as a result."""
+        """The number of dead tasks with this error, plus the parents and dependents that died in turn."""
         return self.root.group.count + sum(failure.group.count for failure in self.consequences)
 
 
 def root_causes(
     tx: Transaction, runtime: Runtime, caller: Caller, groups: list[FailureGroup]
 ) -> list[RootCause]:
-    """Arrange groups of dead tasks by root cause, and return the root causes, largest first.
+    """Nest each group of failures under the failure that triggered it, and return the top level.
 
-    Access is not checked again, so `groups` must come from the caller's own `failures` request.
+    For example, parents that died because a child died are listed under the child's error. The largest root
+    cause comes first. Access is not checked, so pass only groups that the caller may see.
     """
     by_task = {group.last_task_id: group for group in groups[:GROUPS_MAX]}
     rows: list[FailedInput] = tx.all("failed_inputs", task_ids=json_text(list(by_task))) if groups else []
@@ -72,9 +73,10 @@ def root_causes(
 
 
 def _chain(cause: str, follows: dict[str, str]) -> list[str]:
-    """Return the error id `cause`, the id of the error that led to it, and so on to the root cause.
+    """Trace an error back to its root cause, and return the error ids along the way, `cause` first.
 
-    `follows` maps each error id to the one that led to it. An error that is part of a cycle counts as a root.
+    `follows` maps each error id to the id of the error that triggered it. An error that is part of a cycle
+    counts as a root.
     """
     chain = [cause]
     while (earlier := follows.get(chain[-1])) is not None:

@@ -30,8 +30,8 @@ class DoneInMinute(Row, frozen=True):
 class DeadTask(Row, frozen=True):
     """A dead task.
 
-    If the task has been requeued, or was itself created by a requeue, `related` is the row number of the
-    other task involved.
+    `related` is None unless the task is part of a chain of requeues. It is then the row number of a
+    neighboring task in that chain.
     """
 
     serial: int
@@ -44,10 +44,10 @@ class DeadTask(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that was dismissed or may have been requeued.
+    """A dead task that may no longer need attention.
 
-    `cancel_reason` is set if the task was dismissed. Otherwise the task was involved in a requeue, and the
-    caller must check whether a newer task has replaced it. `name` is the name of the task's queue.
+    If `cancel_reason` is set, a user has dismissed the task. If not, the task is part of a chain of requeues,
+    and needs no attention unless it is the last in the chain. `name` is the name of the task's queue.
     """
 
     name: str
@@ -130,10 +130,10 @@ class TaskExtras(Row, frozen=True):
 
 
 class FailedInput(Row, frozen=True):
-    """A failed task, with the error that may have caused its failure.
+    """A dead task, with a clue about whether another task's failure killed it.
 
-    `input_error` is the error of a dead child or dependency, if there is one. `links` is nonzero if the task
-    is linked to other tasks.
+    `input_error` is the error message of one of its dead children or dependencies, or None. `links` is
+    nonzero if the task is part of a workflow with other tasks.
     """
 
     serial: int

@@ -68,10 +68,10 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
 def find_top_level(
     tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks
 ) -> tuple[FoundTasks, bool]:
-    """List the newest top-level tasks. Return the page, and True if any child task was left out.
+    """List the newest tasks, leaving out child tasks.
 
-    A child counts as top-level if its parent is outside the searched queues. The request may filter only by
-    queue.
+    Return `(page, children_omitted)`. A child is listed after all if its parent is outside the searched
+    queues. The request may filter only by queue.
     """
     scan = TaskScan(tx, caller, request)
     parents: set[int] = set()
@@ -98,8 +98,8 @@ def _page(
 ) -> FoundTasks:
     """Build a page of search results from the first `limit` of `rows`.
 
-    If rows are left over, the next page starts after this page's last task. Otherwise it starts after `last`,
-    the task at which the scan stopped. If `last` is None too, there is no next page.
+    `last` is the task at which the scan stopped, or None if the scan reached the end. The next page continues
+    from `last`, unless some of `rows` did not fit on this page.
     """
     if len(rows) > limit:
         last = rows[limit - 1]
@@ -129,10 +129,11 @@ def count_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Coun
 
 
 def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFailures) -> FailureGroups:
-    """Group dead tasks by error, excluding tasks that were requeued or dismissed.
+    """Group the dead tasks that still need attention by their error.
 
-    Errors that differ only in numbers, ids, paths, addresses and times form one group. One call scans up to
-    5,000 dead tasks, newest first.
+    Tasks that were requeued, or marked as needing no attention, are left out. Errors that differ only in
+    numbers, ids, paths, addresses and times form one group. One call scans up to 5,000 dead tasks, newest
+    first.
     """
     queues = tasks.covered(tx, caller, request.queue)
     before = _serial(tx, caller, request.beyond) or INTEGER_MAX
