@@ -559,7 +559,10 @@ class StartableTasks:
             usages[target].start(mark, self._tx.now)
 
     def _round_robin(self, tasks: list[TaskRow]) -> list[TaskRow]:
-        """Sort tasks by priority. Within one priority, take one task from each task group in turn."""
+        """Sort tasks by priority.
+
+        Within one priority, alternate between the groups of tasks that need different resources.
+        """
         places: Counter[int] = Counter()
         ordered = []
         for task in tasks:

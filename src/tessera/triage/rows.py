@@ -30,8 +30,8 @@ class DoneInMinute(Row, frozen=True):
 class DeadTask(Row, frozen=True):
     """A dead task.
 
-    `related` is None unless the task is part of a chain of requeues. It is then the row number of a
-    neighboring task in that chain.
+    `related` is the row number of the task that this one replaced or, failing that, of the task that replaced
+    this one. It is None if neither exists.
     """
 
     serial: int
