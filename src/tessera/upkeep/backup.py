@@ -45,7 +45,7 @@ class BaseKeeper:
         return self._engine.read(verify, on_progress, roots)
 
     def new_epoch(self) -> Epoch:
-        """Invalidate all leases and fencing tokens issued so far."""
+        """Invalidate all leases and fencing tokens issued so far, as is needed after a restore."""
         return self._engine.submit(store_restored, 0, "[]").result()
 
     def make_topic(self) -> MadeTopic:

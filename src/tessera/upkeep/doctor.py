@@ -88,7 +88,10 @@ def _check_file(facts: Facts, path: str) -> Iterator[Advice]:
 
 
 def _file_problem(facts: Facts, path: str) -> Advice | None:
-    """Return advice if a problem prevents the store from being used at all. Otherwise return None."""
+    """Return advice if the store's file is missing, inaccessible, damaged or incompatible.
+
+    Returns None if the file is usable.
+    """
     problem, fix = None, None
     if not facts.folder_exists:
         problem = f"the directory of {path} does not exist"
@@ -212,9 +215,9 @@ def _check_clock(times: TimeFigures) -> Iterator[Advice]:
 
 
 def late(times: TimeFigures) -> Iterator[Advice]:
-    """Report expired leases and delayed tasks that are past due but have not been processed.
+    """Report each queue's backlog: leases that should have ended and tasks that should be ready.
 
-    Also reports whether the reaper, the background job that processes them, is keeping up.
+    Also reports whether the reaper, the background job that clears this backlog, is keeping up.
     """
     ago = times.reaped_seconds_ago
     last_run = "has never run" if ago is None else f"last ran {int(ago)} s ago"

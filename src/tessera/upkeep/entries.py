@@ -3,8 +3,8 @@
 To change the format, increment `FORMAT`, because readers reject unknown fields and entry types. Give every
 new field a default, so that older files can still be read.
 
-Fields added in format 2 default to `UNSET`, which omits them from the file. Format 1 never sets them, and has
-no entries for removed tasks, limits, pauses, schedules, edits, feeds or objects.
+Fields added in format 2 default to `UNSET`, which omits them from the file. Format 1 never sets them, and
+covers only tasks, notes and records.
 
 See docs/guides/export.md.
 """
@@ -210,8 +210,8 @@ class TranscriptLine(Model, frozen=True, tag="transcript"):
 class StepEntry(Model, frozen=True, tag="step"):
     """A durable step: a call within a task whose result is recorded, so that retries skip it.
 
-    `output_json` and `detail_json` are JSON encoded as strings, so that tools such as `jq` do not reformat
-    them.
+    `output_json` and `detail_json` are strings that contain JSON, so that tools such as `jq` leave their
+    formatting intact.
     """
 
     task_id: KnownId
@@ -289,7 +289,7 @@ class RemovedReceipt(Model, frozen=True):
 
 
 class Tombstone(Model, frozen=True):
-    """A record that describes a dead task, to warn agents who are about to try similar work.
+    """A searchable summary of a task that failed permanently, kept as a warning to other agents.
 
     `words` holds search terms from the task's input.
     """
@@ -364,7 +364,7 @@ class ScheduleEntry(Model, frozen=True, tag="schedule"):
 
 
 class ItemEntry(Model, frozen=True, tag="item"):
-    """An item of a feed."""
+    """An exported item of a feed (an append-only stream). `cursor` is its position in the feed."""
 
     feed: Name
     cursor: Version
@@ -374,7 +374,12 @@ class ItemEntry(Model, frozen=True, tag="item"):
 
 
 class FeedHeadEntry(Model, frozen=True, tag="feed_head"):
-    """A marker for a gap in a feed's cursors after its last item, as left by restoring a backup."""
+    """An export entry that says where the numbering of a feed (an append-only stream) continues.
+
+    Restoring a backup makes a feed's item numbers skip ahead. If nothing has been published since, the next
+    item is not simply the last one plus 1. `follows` is the last item's number, and the next item gets
+    `cursor` + 1.
+    """
 
     feed: Name
     cursor: Version
@@ -436,9 +441,10 @@ def conflict_name(entry: Sequenced) -> str:
 
 
 def references(entry: Entry) -> set[str]:
-    """Return the ids of the tasks that an entry (a line of an export file) refers to.
+    """Return the ids that an export entry depends on, for matching against the import's conflicts.
 
-    If the entry describes a record, feed or object, return its name instead.
+    For a task or its data, these are task ids. For other data, the set holds the entry's own name, such as
+    `feed findings` or `object reports/a.pdf`.
     """
     if isinstance(entry, Sequenced):
         return {conflict_name(entry)}

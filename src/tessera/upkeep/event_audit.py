@@ -1,7 +1,7 @@
 """Check the event log against the allowed transitions between task states, without any I/O.
 
-One event does not always determine a task's state: a new task is ready or waiting, and a submit either
-completes the task or fails the attempt. The audit therefore tracks a set of possible states for each task.
+One event does not always determine a task's state. For example, a new task may be ready or waiting. The audit
+therefore tracks a set of possible states for each task.
 
 Retention may have removed events, and the store counts how many. The gaps in the sequence numbers must add up
 to that count. If a task's first event was removed, the task is checked against its remaining events.
@@ -110,7 +110,7 @@ class Audit:
             yield from self._apply(item, event, self._tasks.setdefault(event.serial, _History()))
 
     def gaps(self) -> Iterator[tuple[str, str]]:
-        """Report a problem unless retention accounts for all gaps in the event log's sequence numbers.
+        """Report a problem if the number of missing events differs from the number deliberately deleted.
 
         Call this after `event()` has been called for every event.
         """

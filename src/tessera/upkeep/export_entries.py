@@ -58,7 +58,8 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
     page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
 
-    Set `format` to 4, the latest. Earlier formats omit the data that older versions of Tessera cannot import.
+    Set `format` to 4, the latest. Use a lower number only if an older version of Tessera must import the
+    result.
     """
     grants.require_admin(caller)
     if request.format < (needed := LATER_PARTS.get(request.what, 1)):
@@ -81,7 +82,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
 class _Reader:
     """Reads the part of the store that an export request asks for, such as its tasks or notes.
 
-    `request.what` names the part. Most parts are read by the method of the same name.
+    `request.what` names the part. For example, "tasks" is read by the `tasks()` method.
     """
 
     def __init__(self, tx: Transaction, caller: Caller, request: ExportEntries) -> None:
@@ -95,7 +96,10 @@ class _Reader:
         self.not_exported: dict[str, int] = {}
 
     def pages(self) -> Pages:
-        """Yield (cursor, entries) pairs. Data that the API key may not read is reported in `left_out`."""
+        """Yield the requested part of the export as `(paging cursor, export entries)` pairs.
+
+        If the caller's API key may not read that part, the reason is added to `self.left_out` instead.
+        """
         what = self._request.what
         if what not in _NEED_STORE_SCOPE:
             yield from getattr(self, what)()
@@ -178,7 +182,7 @@ class _Reader:
             last = rows[-1].serial
 
     def removed(self) -> Pages:
-        """Yield the tasks that retention removed, in order of removal."""
+        """Yield what remains of tasks that the retention policy deleted: their ids and result hashes."""
         first = cursor_number(self._request.after)
         while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
             found = export_tasks.removed(self._tx, leaves, self._names)
@@ -244,9 +248,10 @@ class _Reader:
         return export_steps.steps(self._tx, self._numbers, after, limit, self.left_out)
 
     def records(self) -> Pages:
-        """Yield every version of every record.
+        """Yield every version of every record (a JSON document stored by key).
 
-        Tombstones (records that describe dead tasks) are skipped, because they are exported with their tasks.
+        The failure summaries of dead tasks are skipped, because an import gets them from the tasks' own
+        entries.
         """
         grants.require_store_scope(self._caller)
         store, key, version = "", "", 0

@@ -25,10 +25,10 @@ _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its o
 
 
 def feeds(tx: Transaction, after: str) -> Pages:
-    """Yield the items of each feed in order.
+    """Yield the items of each feed (an append-only stream) in order.
 
-    After a restore from backup, a feed's numbering skips ahead. If no item has been published since, a
-    `FeedHeadEntry` after the last item records where the numbering continues.
+    Restoring a backup makes a feed's item numbers skip ahead, to avoid reuse. If a feed ends with such a
+    skip, a `FeedHeadEntry` records where its numbering continues.
     """
     feed, _, last = after.partition("/")
     number, cursor = cursor_number(feed), cursor_number(last)
@@ -60,9 +60,9 @@ def buckets(tx: Transaction, after: str) -> Pages:
 
 
 def blobs(tx: Transaction, after: str) -> Pages:
-    """Yield the hash of each blob that was stored directly.
+    """Yield the hash of each standalone blob.
 
-    Blobs that only back a file in a bucket (an object) are skipped, because they are exported with that file.
+    The contents of files in buckets are blobs too, but they are exported with those files instead.
     """
     while rows := tx.all("blobs_to_check", after=after, limit=PAGE_MAX):
         for row in rows:

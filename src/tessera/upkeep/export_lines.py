@@ -147,7 +147,7 @@ class _BlobReader:
         self._seen: set[str] = set()
 
     def referred_to(self, entries: list[Any]) -> Iterator[dict[str, Any]]:
-        """Yield an export line for each blob whose hash appears in `entries`."""
+        """Fetch each blob whose hash appears in `entries`, and yield it as a line for the export file."""
         for found in _HASH.findall(strict_json(entries)):
             yield from self._line(found.decode())
 

@@ -21,12 +21,10 @@ _COPIED: Final = frozenset(StepEntry.__struct_fields__) - {"blobs", "recorded_at
 
 
 def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[str, str]) -> Pages:
-    """Yield the durable steps of the tasks in `queues`, a JSON array of queue numbers.
+    """Yield the durable steps (recorded calls) of the tasks in `queues`, a JSON array of queue numbers.
 
-    The chunks of a step's blobs are yielded just before the step, so that even a step recorded during the
-    export has its blobs.
-
-    Cursors have the form `TASK_SERIAL/STEP_NUMBER/CHUNKS_EXPORTED`.
+    Each step is preceded by the chunks of the blobs that it uses. Cursors have the form
+    `TASK_SERIAL/STEP_NUMBER/CHUNKS_EXPORTED`.
     """
     serial, number, done = map(cursor_number, (*after.split("/", 2), "", "")[:3])
     page = dict(queues=queues, limit=min(limit, _STEPS_PER_READ))

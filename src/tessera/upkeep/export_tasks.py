@@ -50,10 +50,11 @@ class TaskPage:
         format: int,
         left_out: dict[str, str],
     ) -> None:
-        """Read the tasks' data.
+        """Read the related data of the tasks in `rows`.
 
-        `queues` maps the numbers of the exported queues to their names. Damaged data is reported in
-        `left_out`.
+        Args:
+            queues: The names of the queues being exported, keyed by queue id.
+            left_out: Receives the reason for each damaged item that cannot be exported.
         """
         serials = json_text([row.serial for row in rows])
         self._tx, self._queues, self._format, self._left_out = tx, queues, format, left_out
@@ -78,10 +79,9 @@ class TaskPage:
         return [task if self._format == 1 else self._with_format_2_fields(task, row), *self._parts(row)]
 
     def _task(self, row: TaskRow) -> TaskEntry:
-        """Return a task's entry in export format 1.
+        """Return a task's export entry, with only the fields that every version of the format has.
 
-        If `brief`, the task's input, is damaged, it is exported as null. An import then skips the task and
-        reports it.
+        If the task's input (`brief`) is damaged, it is exported as null, which makes an import skip the task.
         """
         brief = self._briefs.get(row.serial)
         if brief is None:
@@ -238,11 +238,11 @@ class TaskPage:
 def removed(
     tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
 ) -> dict[int, RemovedEntry]:
-    """Return export entries for tasks that retention has deleted.
+    """Return export entries for tasks that the retention policy has deleted.
 
-    Only receipts (hashes of results) remain of such tasks. `leaves` is one page of receipts. A task is
-    included if its last receipt is in `leaves`, and the result is keyed by that receipt's number. Tasks that
-    still exist are skipped.
+    A deleted task leaves behind one receipt (proof of the outcome) per finished attempt, and `leaves` is one
+    page of these receipts. A task is exported with the page that holds its final receipt. The returned dict
+    is keyed by that receipt's number.
     """
     last = {
         removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues

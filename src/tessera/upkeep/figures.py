@@ -16,9 +16,10 @@ def of_files(path: str) -> FileFigures:
 
 
 def of_time(tx: Transaction, runtime: Runtime) -> TimeFigures:
-    """Measure clock skew, each queue's expired leases and past-due tasks, and the reaper's idle time.
+    """Measure the store's time-related health.
 
-    The reaper is the background job that processes those leases and tasks.
+    This covers how far this machine's clock is behind the store's, when `reap` last ran, and each queue's
+    backlog of expired leases and overdue tasks.
     """
     last_instant: int = tx.one("last_instant").value or 0
     reaped = tx.one("reaper_last_run")

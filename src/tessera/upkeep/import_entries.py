@@ -142,7 +142,7 @@ def _read(document: Raw, index: int) -> Entry:
 
 
 def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
-    """Return the lanes of the tasks in `entries`. A lane groups a queue's tasks of one kind and effect class.
+    """Return the distinct `(queue, kind, effect class)` combinations, or lanes, of the tasks in `entries`.
 
     Tasks that the caller may not import are skipped.
     """

@@ -21,7 +21,7 @@ from tessera.upkeep.import_plan import Conflict, LeftOut, Plan, instant
 
 @dataclass(slots=True)
 class _Feed:
-    """The import's view of one feed (an append-only stream), including items not yet written."""
+    """The items and latest position of one feed (an append-only stream) during an import."""
 
     read_head: int = 0
     head: int = 0
@@ -50,9 +50,10 @@ class Feeds:
         return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
-        """Validate an exported feed item, or a gap in a feed's numbering, and add it to the import plan.
+        """Queue an exported entry of a feed (an append-only stream) for writing to the store.
 
-        Returns False if the store already has it.
+        The entry is either an item or a jump in the feed's item numbers. Returns False if the store already
+        has it.
         """
         grants.require_store_scope(self._plan.caller)
         feed = self._feeds[entry.feed]
@@ -62,7 +63,7 @@ class Feeds:
             if feed.head >= entry.cursor:
                 return False
             if not feed.last:
-                raise LeftOut("none of this feed's items were imported, so its position was not updated")
+                raise LeftOut("none of this feed's items were imported, so its numbering was left unchanged")
             self._advance(entry, entry.cursor)
             return True
         payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
@@ -81,21 +82,26 @@ class Feeds:
         return True
 
     def _advance(self, entry: ItemEntry | FeedHeadEntry, unused_up_to: int) -> None:
-        """Advance the feed's latest item number to `entry.cursor`.
+        """Move a feed's latest item number forward to `entry.cursor`.
 
-        If this skips any numbers, record the gap so that `verify` does not report missing items.
+        If numbers up to `unused_up_to` are skipped, the gap is recorded, so that `tessera verify` does not
+        report missing items.
         """
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
             raise Conflict(
-                "the exported items do not continue from this feed's last item: import into a new store"
+                "the store's copy of this feed does not end where the exported items begin: "
+                "import into a new store"
             )
         if unused_up_to > feed.head:
             self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
         feed.head = entry.cursor
 
     def close(self) -> None:
-        """Plan to save each changed feed's latest position and notify its readers. Call this last."""
+        """Queue the final writes: each changed feed's latest item number, and an event for its readers.
+
+        Call this after the last `take()`.
+        """
         plan = self._plan
         for name, feed in self._feeds.items():
             if feed.head != feed.read_head:
@@ -110,4 +116,4 @@ class Feeds:
 
 
 def _conflict() -> Conflict:
-    return Conflict("the store already has a feed with this name, and its items differ from the export's")
+    return Conflict("the store already has a different feed with this name: import into a new store")

@@ -28,7 +28,7 @@ def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRo
 
     Args:
         names: The queues to finish, or None for all.
-        to_hold: Queues whose pause by the import is planned but not yet written.
+        to_hold: Queues that this same transaction is about to pause. The last step unpauses them too.
         is_busy: True if `plan` also imports entries. The first two steps then wait for the next call.
     """
     tx = plan.tx

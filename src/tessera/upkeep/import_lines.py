@@ -44,7 +44,7 @@ def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], Non
             ended = line.get("type") == "end"
             if ended and line.get("lines") != count:
                 raise InvalidRequest(
-                    f"the export had {line.get('lines')} lines, but the import found {count}: "
+                    f"the export had {line.get('lines')} lines when written, but now has {count}: "
                     "lines were added or removed, so use an unmodified export"
                 )
             entries = importer.take(_with_integers(line))
@@ -104,7 +104,10 @@ class _Import:
         self._passed_over: dict[str, str] = {}
 
     def take(self, line: Line) -> list[Line]:
-        """Process one line of the export, and return the entries to add to the batch."""
+        """Process one line of an export file, and return the entries that the caller must pass to `add()`.
+
+        Most lines are returned unchanged. Queues, blobs and shared limits are created immediately instead.
+        """
         kind = line.get("type")
         if kind == "queue":
             return self._queue(line)
@@ -115,7 +118,7 @@ class _Import:
         elif kind == "end":
             left_out = line.get("left_out", {})
             if not isinstance(left_out, Mapping):
-                raise InvalidRequest("left_out: must be a JSON object in the export's last line")
+                raise InvalidRequest("left_out: must be a JSON object; the export is damaged or was edited")
             self._passed_over |= {
                 name: f"missing from the export: {reason}" for name, reason in left_out.items()
             }
@@ -139,7 +142,7 @@ class _Import:
                 self.send()
 
     def send(self) -> None:
-        """Import the batch in one transaction."""
+        """Send the entries collected so far to the store, which imports them in one transaction."""
         if not self._batch:
             return
         conflicts = sorted(self._conflicts & self._references()) if self._conflicts else []
@@ -175,9 +178,10 @@ class _Import:
         return named
 
     def _queue(self, line: Line) -> list[Line]:
-        """Create the queue that `line` describes, with its limits, unless they already exist.
+        """Create the queue that `line` describes, and its limits. Existing ones are left unchanged.
 
-        Returns the queue's instructions for workers, which the caller must add to the import batch.
+        The line also holds the queue's instructions for workers. They are returned as separate entries to
+        import.
         """
         settings = {name: value for name, value in line.items() if name not in _NOT_SETTINGS}
         name = decode(strict_json(settings), DefineQueue).name

@@ -21,7 +21,7 @@ Name = tuple[str, str]  # bucket and key
 
 
 class Objects:
-    """The importer for the bucket and object entries of one batch."""
+    """Imports buckets and their versioned files (objects) from one batch of export entries."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, tx = plan, plan.tx
@@ -60,7 +60,7 @@ class Objects:
         elif stored.description == BUILT_IN_BUCKETS.get(name) and stored.bucket:
             plan.add("describe_bucket", bucket=stored.bucket, description=description)
         else:
-            raise LeftOut("the bucket already exists with a different description, which was kept")
+            raise LeftOut("the bucket already exists with a different description, and was left unchanged")
         self._buckets[name] = replace(stored, description=description)
         plan.record("bucket_defined", bucket=name)
         return True
@@ -80,14 +80,15 @@ class Objects:
         head = self._head(name)
         stored = self._version(name, row.version) if row.version <= head else None
         if conflict_name(entry) in plan.conflicts or stored not in (None, row):
-            raise Conflict("the store already has a different object with this key")
+            raise Conflict("the store already has a different object with this key: import into a new store")
         if stored is not None:
             return False
         if row.version <= head:
             raise LeftOut("cannot add older versions to this object: the store already has newer versions")
         if head and (row.version != head + 1 or entry.oldest):
             raise Conflict(
-                "the exported versions do not continue from the store's latest one: import into a new store"
+                "versions of this object are missing between the store's latest and the export's: "
+                "import into a new store"
             )
         self._new.setdefault(name, {})[row.version] = row
         plan.add("import_object", row, bucket=entry.bucket)
@@ -106,7 +107,10 @@ class Objects:
         return self._plan.tx.one("object_version", bucket=bucket, key=name[1], version=version)
 
     def close(self) -> None:
-        """Plan to update latest object versions, bucket totals and the search index. Call this last."""
+        """Queue the final writes: each object's latest version, bucket totals and search index entries.
+
+        Call this after the last `take()`.
+        """
         plan = self._plan
         objects: Counter[str] = Counter()
         sizes: Counter[str] = Counter()

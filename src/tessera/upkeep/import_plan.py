@@ -44,8 +44,7 @@ class LeftOut(Exception):
 class Conflict(LeftOut):
     """Raised when the export and the store use the same id for different things.
 
-    The exported item is skipped. Its id is remembered, so that data belonging to it is not attached to the
-    store's item by mistake.
+    The exported item is skipped, and so is later data that refers to its id.
     """
 
 
@@ -53,8 +52,8 @@ class Conflict(LeftOut):
 class Relatives:
     """The changes that an import will make to one task's links to other tasks.
 
-    `predecessor_id` is the task that this one replaced in a requeue. The integer fields are increments to the
-    task's stored counters.
+    `predecessor_id` is the task that this one replaced in a requeue. Each integer is added to the task's
+    count of such links. For example, `children=2` means two more children.
     """
 
     task_id: str
@@ -83,7 +82,7 @@ class Plan:
 
     @property
     def defers_links(self) -> bool:
-        """True if this transaction postpones any link between tasks until the end of the import."""
+        """True if some imported task must be linked to a dependency or child that is not imported yet."""
         return bool(self._rows["defer_link"])
 
     def queue(self, name: str) -> QueueRow:
@@ -97,14 +96,15 @@ class Plan:
         grants.require_queue_access(self.caller, name)
         if queue.workspace_id is not None:
             raise LeftOut(
-                "the destination queue belongs to a workspace, and workspaces do not support imports"
+                "the destination queue belongs to a workspace (a tenant), which cannot take imports: "
+                "import into a new store"
             )
         return queue
 
     def covered(self, names: list[str] | None) -> list[QueueRow]:
         """Return the existing queues among `names` that the caller's API key may access.
 
-        None selects all queues.
+        If `names` is None, all queues are considered.
         """
         found = sorted(self._queues if names is None else self._queues.keys() & names)
         return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
@@ -119,11 +119,11 @@ class Plan:
         self._rows[statement].append(SimpleNamespace(**fields | values))
 
     def count(self, change: UncountedChange) -> None:
-        """Plan to add `change` to a queue's statistics. If `change.at` is in the future, use now instead."""
+        """Queue a write that adds `change` to a queue's statistics. A future `change.at` becomes now."""
         self.add("add_statistics_change", change, at=max(0, min(change.at, self.tx.now)))
 
     def then(self, step: Callable[[], object]) -> None:
-        """Register a function to call after all of the plan's rows have been written."""
+        """Register a function to call once this import transaction has written its rows."""
         self._steps.append(step)
 
     def record(self, event: str, queue: int | None = None, /, **data: object) -> None:
@@ -131,14 +131,14 @@ class Plan:
         self.then(lambda: self.caller.record(self.tx, event, queue, **data))
 
     def relatives(self, task_id: str) -> Relatives:
-        """Return the planned changes to a task's relationships, as an object that the caller can modify."""
+        """Return the pending changes to a task's links to other tasks, for the caller to edit."""
         return self._relatives.setdefault(task_id, Relatives(task_id))
 
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
-        """Plan to make the task `task_id` depend on the task `other_id`.
+        """Queue a write that makes the task `other_id` a dependency of the task `task_id`.
 
-        If `is_child` is 1, `other_id` is linked as an inherited child instead. When a parent is requeued, its
-        new copy inherits the original's children.
+        If `is_child` is 1, `other_id` becomes a child of `task_id` instead. This is for a task created by
+        retrying a failed parent, which takes over that parent's children.
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)
@@ -164,9 +164,9 @@ class Plan:
         self._incomplete[task_id] = queue
 
     def count_removed(self, what: str, name: str, versions: int) -> None:
-        """Record how many old versions of a record or object were removed by retention before the export.
+        """Record that an imported record or object lacks its oldest versions, because they were deleted.
 
-        `verify` reads this count, so it does not report those versions as missing.
+        This keeps `tessera verify` from reporting those versions as missing.
         """
         if versions:
             self._removed[what, name] = self._removed.get((what, name), 0) + versions

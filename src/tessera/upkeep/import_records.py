@@ -18,7 +18,7 @@ from tessera.upkeep.rows import StoredVersion
 
 
 class Records:
-    """The importer for the record entries of one batch."""
+    """Imports records (versioned JSON documents) from one batch of export entries."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan = plan
@@ -52,7 +52,8 @@ class Records:
             return False
         if head and (row.version != head + 1 or entry.oldest):
             raise LeftOut(
-                "the exported versions do not continue from the store's latest one: import into a new store"
+                "versions of this record are missing between the store's latest and the export's: "
+                "import into a new store"
             )
         if not head:
             self._plan.count_removed("records", row.store, row.version - 1)
@@ -62,7 +63,10 @@ class Records:
         return True
 
     def close(self) -> None:
-        """Plan to update each record's latest version number and search index entry. Call this last."""
+        """Queue the final writes: each record's latest version number and search index entry.
+
+        Call this after the last `take()`.
+        """
         plan = self._plan
         for (store, key), row in self._latest.items():
             if (read := self._read.get((store, key))) is None:

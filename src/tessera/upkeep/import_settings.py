@@ -26,7 +26,7 @@ from tessera.upkeep.import_plan import LeftOut, Plan, day, instant, instant_or_n
 
 
 class Settings:
-    """The importer for queue instructions, timed pauses, schedules and cost totals."""
+    """Imports queue-level data from an export: worker instructions, pauses, schedules and LLM costs."""
 
     def __init__(self, plan: Plan, entries: Sequence[Entry]) -> None:
         self._plan, tx = plan, plan.tx
@@ -57,7 +57,7 @@ class Settings:
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
     def take(self, entry: Setting) -> bool:
-        """Add `entry` to the import plan. Return False if the store already has it."""
+        """Queue an exported setting for writing. Return False instead if the store already has it."""
         match entry:
             case InstructionsEntry():
                 return self._take_instructions(entry)
@@ -69,7 +69,7 @@ class Settings:
                 return self._take_cost(entry)
 
     def close(self) -> None:
-        """Plan to apply the timed pauses that `take` has collected. Call this after the last entry."""
+        """Queue the writes for the imported queue pauses. Call this after the last `take()`."""
         plan = self._plan
         for name, pauses in self._new_pauses.items():
             plan.then(
@@ -81,7 +81,7 @@ class Settings:
         queue = plan.queue(entry.queue).queue
         if (text := self._instructions.get((queue, kind))) is not None:
             if text != entry.text:
-                raise LeftOut("the store already has different instructions, which were kept")
+                raise LeftOut("the queue already has different instructions; the existing ones were kept")
             return False
         text_sizes.check_text_size(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
         plan.add(
@@ -97,7 +97,7 @@ class Settings:
 
     def _take_pause(self, entry: PauseEntry) -> bool:
         if entry.kind is not None and entry.resource is not None:
-            raise LeftOut("resource: a pause entry can set `kind` or `resource`, but not both")
+            raise LeftOut("resource: a pause can apply to a `kind` or a `resource`, but not both")
         queue, until = self._plan.queue(entry.queue), instant(entry.until, "until")
         key = queue.queue, entry.resource or "", entry.kind or ""
         if until <= max(self._paused.get(key, 0), self._plan.tx.now):
@@ -143,7 +143,7 @@ class Settings:
         if (stored := self._costs.get(key)) is not None:
             if stored != row:
                 raise LeftOut(
-                    "the store already has different costs for this day; the existing costs were kept"
+                    "the store has different LLM costs for this day, worker and model; they were not changed"
                 )
             return False
         self._plan.add("keep_removed_cost", row)

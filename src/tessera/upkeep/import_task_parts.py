@@ -53,7 +53,7 @@ _KEY_IN_USE: Final = "its idempotency key is in use"
 
 
 class TaskParts:
-    """The importer for the task-related entries of one batch."""
+    """Imports the data that belongs to tasks, such as results and notes, from one batch of entries."""
 
     def __init__(self, plan: Plan, tasks: Tasks, entries: Sequence[Entry]) -> None:
         self._plan, self._tasks, tx = plan, tasks, plan.tx
@@ -140,7 +140,8 @@ class TaskParts:
         times = [instant(item.at, "receipts.at") for item in entry.receipts]
         if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
             raise LeftOut(
-                "the export is inconsistent: it lists this task as removed, but the task never finished"
+                "the export is damaged or was edited: it lists this task as deleted by retention, "
+                "but the task never finished"
             )
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
@@ -164,7 +165,7 @@ class TaskParts:
         return True
 
     def _has_receipts(self, entry: RemovedEntry) -> bool:
-        """Return True if the importing store already has the receipts in `entry`, a deleted task's remains.
+        """Return True if the destination store already knows the deleted task that `entry` describes.
 
         Raises `LeftOut`, which skips the entry, if the store uses the same id for a different or unfinished
         task.
@@ -291,9 +292,9 @@ class TaskParts:
         return True
 
     def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
-        """Add a question, note or LLM call record with the id `name` to the import plan.
+        """Queue a question, note or LLM call record with the id `name` for writing, and return True.
 
-        Return False if the store already has a row with that id for the same task.
+        If the store already has it, do nothing and return False.
         """
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
         if (found := self._named.get((kind, name))) is not None:
@@ -301,7 +302,8 @@ class TaskParts:
                 raise LeftOut(f"another {kind} has this id: import into a new store")
             if int(found[1]) < changed_at:
                 raise LeftOut(
-                    f"the store has an older copy of this {kind}, which was kept: import into a new store"
+                    f"the store has an older copy of this {kind}, and an import never overwrites data: "
+                    "import into a new store"
                 )
             return False
         self._named[kind, name] = entry.task_id, str(changed_at)
@@ -334,7 +336,8 @@ class TaskParts:
 def _answer(entry: QuestionEntry) -> str | None:
     """Return an exported question's answer as JSON text, or None if there is no answer to store.
 
-    JSON null counts as a real answer only if the question was answered and the task did not wait for it.
+    In an export, null can mean either "no answer" or the answer `null`. It is read as an answer only if
+    `answered_at` is set and `park` is not.
     """
     if entry.answered_at is None or entry.park is not None:
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)

@@ -1,8 +1,8 @@
 """Import tasks, with their links to other tasks and their unique keys.
 
-Tasks are exported oldest first, so a task usually comes after its dependencies. But requeuing a dependency
-replaces it with a newer task, which comes later. Such a link is saved in the `import_links` table, and
-`import_finish.py` creates it at the end of the import.
+Tasks are exported oldest first, so a task usually comes after its dependencies. A dependency can come later
+if it was requeued, which replaces it with a newer task. The link to it is then saved in the `import_links`
+table, and `import_finish.py` creates the link at the end of the import.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ from tessera.upkeep.import_plan import HELD, Conflict, LeftOut, Plan, instant, i
 from tessera.upkeep.import_records import add_tombstone
 
 OTHER_TASK: Final = "another task has this id"
-OUTDATED: Final = "the store has an earlier state of this task, which was kept: import into a new store"
+OUTDATED: Final = (
+    "the store has an earlier state of this task, and an import never overwrites data: "
+    "import into a new store"
+)
 
 
 class ImportedTask(Struct, frozen=True):
@@ -72,7 +75,7 @@ class ImportedTask(Struct, frozen=True):
 
 
 class Tasks:
-    """The importer for the tasks of one batch.
+    """Imports the tasks from one batch of export entries.
 
     It tracks whether each task is already in the store, was removed by retention, or is new.
     """
@@ -154,7 +157,10 @@ class Tasks:
         return True
 
     def close(self) -> None:
-        """Plan the new tasks' unique keys, concurrency limits, counters and events. Call this last."""
+        """Queue the final writes for the new tasks: unique keys, concurrency limits, counts and events.
+
+        Call this after the last `take()`.
+        """
         for _, row in sorted(self._keys.items()):
             self._plan.add("hold_unique_key", **row)
         unlimited = task_groups.unlimited(self._tx, self.new.values())
@@ -280,11 +286,8 @@ class Tasks:
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
         """Report each of a task's links that cannot be imported, such as one to a missing parent.
 
-        Returns True if the task has lost a dependency, a child or the task that replaced it in a requeue. A
-        dead or cancelled task that has lost any of these must not be requeued.
-
-        Importing the same export again reports the same links, except links to tasks that retention has since
-        removed.
+        Returns True if requeuing the task would be unsafe, because a dependency, child or successor is
+        missing.
         """
         inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
@@ -324,10 +327,11 @@ class Tasks:
             self._keys[row.queue, entry.unique_key] = dict(key, queue=row.queue, unique_before=before)
 
     def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
-        """Return True if the imported task can take its `unique_key`, which blocks duplicate tasks.
+        """Return True if the imported task can reserve its `unique_key`, which blocks duplicate tasks.
 
-        Returns False if the task has no key, if it had already lost the key before the export, or if a task
-        in this store holds the key. A clash between two tasks that both still need the key is reported.
+        Returns False if it has no key, if another task took the key over before the export, or if a task in
+        this store has reserved it. If both tasks' reservations are still in effect, the import reports the
+        clash.
         """
         if entry.unique_key is None or entry.unique_key_released:
             return False
@@ -349,10 +353,9 @@ class Tasks:
 
 
 def _inputs(entry: TaskEntry) -> dict[str, int]:
-    """Return the task's dependencies and inherited children, as `{task_id: is_child}`.
+    """Return `{task_id: is_child}` for the tasks that an exported task lists as its prerequisites.
 
-    A task created by a requeue inherits the children of the task that it replaces. Ordinary children are not
-    included.
+    These are its dependencies (0), and any children that it took over in a requeue (1).
     """
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 

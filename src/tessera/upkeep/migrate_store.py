@@ -43,7 +43,9 @@ def move(
         _copy(source, target, runtime, _Progress(on_progress, "move again", sizes))
         difference = _first_difference(source, target, _Progress(on_progress, "compare", sizes))
     if difference:
-        raise Unavailable(f"the stores differ in {difference}: run the migration again", definite=True)
+        raise Unavailable(
+            f"after copying, the stores differ in {difference}: run the migration again", definite=True
+        )
     runtime.reach("move.compared")
     verified: Verified = target.look(verify, on_progress)
     require_sound(verified, "the store was not migrated because it failed verification", unsound=unsound)

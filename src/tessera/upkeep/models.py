@@ -52,8 +52,8 @@ class Epoch(Answer, frozen=True):
     """The result of invalidating all earlier leases and fencing tokens after a restore.
 
     `epoch` is the number from which the store's counters continue. `tokens_raised` counts the tasks that got
-    a new fencing token. `keys_revoked` counts the API keys that were revoked again, because they had been
-    revoked after the backup was made.
+    a new fencing token. `keys_revoked` counts the API keys that were valid in the backup but had been revoked
+    since. The restore revokes them again.
     """
 
     epoch: int
@@ -123,11 +123,11 @@ class LateQueue(Answer, frozen=True):
 
 
 class TimeFigures(Answer, frozen=True):
-    """Measurements of clock skew, and of delays in processing expired leases and due retries.
+    """Measurements of how far the store's clock and timed work are lagging.
 
-    `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp.
-    `reaped_seconds_ago` is the time since the reaper (the job that does this processing) last ran, or null if
-    it never has. `late` has the unprocessed backlog of each queue.
+    `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp. `late` has
+    each queue's backlog of expired leases and due retries. `reaped_seconds_ago` is the time since `reap` last
+    cleared that backlog, or null if it never has.
     """
 
     clock_behind_seconds: float
@@ -138,7 +138,7 @@ class TimeFigures(Answer, frozen=True):
 class Diagnosis(Answer, frozen=True):
     """The findings of `doctor`, with the measurements they are based on.
 
-    `ok` is false if a problem needs action. `files` is null if the store is not a SQLite file. `times` is
+    `ok` is false if any finding needs action. `files` is null if the store is not a SQLite file. `times` is
     null if the store could not be read.
     """
 
@@ -152,7 +152,7 @@ class Diagnosis(Answer, frozen=True):
 class ExportEntries(Model, frozen=True):
     """A request for one page of an export. Set `after` to the previous page's `next`.
 
-    `what` selects the data. Each version of the export format, `format`, adds more choices:
+    `what` selects the data. The choices depend on `format`, and each format includes the earlier ones:
 
     - Format 1: `tasks` (with all their data), `notes` (about queues) and `records`.
     - Format 2: `queues`, `pauses`, `schedules`, `feeds`, `buckets`, `objects`, `blobs`, `removed` (tasks that
@@ -189,9 +189,9 @@ class ExportEntries(Model, frozen=True):
 class Exported(Answer, frozen=True):
     """A page of export entries, each with a `type`. `next` is the next page's cursor, or null at the end.
 
-    `left_out` maps each item that could not be exported to the reason. `not_exported` counts data that
-    belongs to the whole store rather than to a queue, such as events and API keys. It is set only on the
-    first page of the queue definitions.
+    `left_out` maps each item that should have been exported, but could not be, to the reason. `not_exported`
+    counts data outside the queues, such as events and API keys. Those counts come once, on the first page of
+    `what=queues`.
     """
 
     entries: list[Document]
@@ -203,12 +203,12 @@ class Exported(Answer, frozen=True):
 class ImportEntries(Model, frozen=True):
     """A request to import a batch of entries, in the order in which they were exported.
 
-    Each response lists `conflicts`: ids that the store already uses for other data. Pass all conflicts so far
-    in every later request, so that entries are not attached to the wrong data.
+    Each response lists `conflicts`: exported ids that the store already uses for something else. Send all
+    conflicts so far with each later request, so that entries that refer to those ids are skipped too.
 
-    Queues are paused while tasks are imported into them. To unpause them after the last batch, send a request
-    with `finish` set and no entries, and repeat it until the response's `left` is false. `queues` selects the
-    queues to finish (default: all).
+    Queues are paused during the import. To unpause them after the last batch, send `finish: true` with no
+    entries. Repeat that while the response has `left: true`. `queues` selects the queues to finish (default:
+    all).
     """
 
     entries: Annotated[list[Document], Meta(max_length=limits.PAGE_MAX)]

@@ -4,8 +4,8 @@ After a backup is made, the original store keeps issuing fencing tokens, cursors
 numbers. The restored store does not know these numbers, but must not reuse them.
 
 Every counter therefore jumps past the current Unix time in microseconds. That value grows by a million per
-second, and no store can keep up with it for long. So the counters end up above every number issued before,
-even if the same backup was already restored once.
+second, far faster than a store issues numbers. So the counters end up above every number issued before, even
+if the same backup was already restored once.
 
 See docs/decisions/backup-and-moving.md#a-restore-starts-a-new-epoch
 """
@@ -36,7 +36,7 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
     Args:
         tx: A transaction on the restored store.
         runtime: The clock and test hooks.
-        at_least: The highest number issued by the store that the backup replaces, or 0.
+        at_least: The highest token or sequence number in the store being overwritten, or 0.
         revoked: A JSON array of the ids of API keys that must stay revoked after the restore.
     """
     numbers: Numbers = tx.one("numbers")
@@ -79,7 +79,8 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
 def _end_leases(tx: Transaction, leased: list[TaskRow], epoch: int, running: dict[int, int]) -> None:
     """Release every lease in a restored store, since its worker may have finished or gone long ago.
 
-    `epoch` becomes each task's fencing token. LLM calls that were `running` are asked to stop.
+    Each task's fencing token is raised to `epoch`, a number above all earlier tokens. The tasks' unfinished
+    LLM calls, given in `running`, are asked to stop.
     """
     if not leased:
         return

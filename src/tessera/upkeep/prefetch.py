@@ -1,4 +1,4 @@
-"""Tells the Cloudflare D1 backend which rows `reap` will read, so that it can fetch them in advance."""
+"""Prefetch hints that save round trips to Cloudflare D1 during periodic maintenance (`reap`)."""
 
 from __future__ import annotations
 

@@ -80,7 +80,10 @@ class RestoredAt(Row, frozen=True):
 
 
 class Late(Row, frozen=True):
-    """A queue's backlog of expired leases and past-due tasks. `since` is the earliest missed deadline."""
+    """A queue's counts of expired leases and of tasks whose scheduled time has passed unprocessed.
+
+    `since` is the earliest missed deadline.
+    """
 
     queue: str
     expired_leases: int
@@ -98,7 +101,7 @@ class RestoreSizes(Row, frozen=True):
 
 
 class BlobSizes(Row, frozen=True):
-    """Row counts that `verify` needs for its checks of blobs, objects, feeds and other non-task data."""
+    """The number of blobs, objects and other items to verify, used for progress and totals."""
 
     blobs: int
     objects: int
@@ -212,11 +215,11 @@ class TaskDetails(Row, frozen=True):
 class ExportedLink(Row, frozen=True):
     """A link between two tasks, identified by their row numbers `serial` and `other`.
 
-    `role` says what `other` is to the first task:
+    `role` says what `other` is to the task `serial`:
 
     - 0: a dependency.
-    - 1: a child that the first task took over when it replaced a requeued parent.
-    - 2: a child or a requeued copy, in a queue that is not being exported.
+    - 1: a child, inherited through a requeue.
+    - 2: a child or a successor, in a queue that is not being exported.
     """
 
     serial: int
@@ -247,7 +250,7 @@ class ExportedEdit(Row, frozen=True):
 class ExportedLeaf(Row, frozen=True):
     """A receipt (result hash) of a deleted task, stored as a leaf of a signed Merkle tree.
 
-    `is_last` is 1 for the task's last receipt.
+    A task can have one receipt per attempt. `is_last` is 1 for the final one.
     """
 
     leaf: int
@@ -259,9 +262,9 @@ class ExportedLeaf(Row, frozen=True):
 
 
 class LeafKey(Row, frozen=True):
-    """The hash of the idempotency key with which a deleted task's result was submitted.
+    """The hashed idempotency key of a result, kept after the result's task was deleted.
 
-    `leaf` is the number of the result's receipt.
+    `leaf` is the row number of the result's receipt (its hash).
     """
 
     leaf: int
@@ -269,9 +272,9 @@ class LeafKey(Row, frozen=True):
 
 
 class ExportedTombstone(Row, frozen=True):
-    """A tombstone: a record that describes a dead task, to warn agents who try similar work.
+    """A searchable summary of a task that failed permanently, kept as a warning to other agents.
 
-    `text` is what the search index holds for the record.
+    `text` is the summary's text in the search index.
     """
 
     task_id: str
@@ -308,10 +311,10 @@ class NotExported(Row, frozen=True):
 
 
 class StoredPart(Row, frozen=True):
-    """A piece of task data, such as a result or note, that the importing store already has.
+    """A result, note or other piece of task data that already exists in an import's destination.
 
-    `detail` is compared with the export. It holds a result's hash, a question's answer time, or the last
-    update time of an LLM call record.
+    The import compares `detail` with the exported copy to tell whether they differ. It is a hash for a
+    result, and a timestamp for a question or LLM call.
     """
 
     type: str
@@ -403,7 +406,7 @@ class StoredTranscriptEnd(Row, frozen=True):
 
 
 class StepOfTask(StepRow, frozen=True):
-    """A step, with its task's serial and id."""
+    """A durable step (a recorded call), with the row number and id of its task."""
 
     serial: int
     task_id: str
@@ -416,7 +419,7 @@ class StepBlobOfTask(StepBlobRow, frozen=True):
 
 
 class StoredStep(Row, frozen=True):
-    """The key and hash of a durable step that the importing store already has."""
+    """The key and hash of a durable step (a recorded call) that exists in an import's destination."""
 
     task_id: str
     key: str

@@ -59,7 +59,7 @@ def verify(
 
 
 def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
-    """Raise `Unavailable` if verification failed, unless `unsound` is True.
+    """Raise `Unavailable` if verification failed. Pass `unsound=True` to tolerate the failure.
 
     The error starts with `summary` and describes the first problem found.
     """
@@ -220,8 +220,8 @@ def _check_receipt(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> 
 def _compute_receipt(row: ResultToCheck, task_id: str) -> str:
     """Recompute a result's receipt hash.
 
-    If the output or error is not valid text, return a message that says so. It never equals the stored hash,
-    so the result is reported as damaged.
+    If the output or error is not valid text, an explanation is returned in place of the hash. The caller then
+    reports it as a mismatch.
     """
     try:
         error = None if row.error is None else row.error.decode()
@@ -293,10 +293,9 @@ def _check_events(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Pr
 
 
 def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
-    """Check that dead tasks and tombstones match. A tombstone is a record that warns agents of failed work.
+    """Check that each dead task has a tombstone (a summary of its failure), and vice versa.
 
-    Every dead task must have a tombstone, and every tombstone must belong to a dead task. A tombstone stays
-    valid after retention removes its task.
+    A tombstone without a task is allowed if the retention policy deleted that dead task.
     """
     rows: list[ProblemRow] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
     removed = removed_tasks.of_tasks(tx, {row.thing.partition(" ")[2] for row in rows})

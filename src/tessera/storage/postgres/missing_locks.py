@@ -52,7 +52,7 @@ class MissingLocks:
             raise Unlocked
 
     def add_statement(self, key: LockKey, lock: Prepared) -> None:
-        """Record that the operation still needs `lock`, a locking statement from `locks_postgres.sql`."""
+        """Record that the running operation must be rerun once the SQL in `lock` has locked its rows."""
         self.statements[key] = lock
         if self._stop_early:
             raise Unlocked

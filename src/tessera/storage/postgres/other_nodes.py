@@ -19,7 +19,5 @@ def alone(url: str, runtime: Runtime) -> None:
     with connection:
         while statement.one(connection.execute, {"but": ""}).value:
             if runtime.elapsed_us() > until:
-                raise Unavailable(
-                    "the database is in use: stop every node that serves it first", definite=True
-                )
+                raise Unavailable("the database is in use: first stop every node that uses it", definite=True)
             runtime.sleep(_POLL_SECONDS)

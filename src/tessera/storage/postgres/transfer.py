@@ -72,7 +72,7 @@ def translate_errors() -> Iterator[None]:
 
 
 def _in_use() -> Unavailable:
-    return Unavailable("the database is in use: stop every node that serves it first", definite=True)
+    return Unavailable("the database is in use: first stop every node that uses it", definite=True)
 
 
 class _Endpoint(BaseEndpoint):
