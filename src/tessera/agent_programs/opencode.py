@@ -45,7 +45,7 @@ _BUILT_IN: Final = {
 
 
 def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> Iterator[Provider]:
-    """Yield the providers of the selected models. If none is selected, opencode may use any provider."""
+    """Yield the LLM providers of the selected models, or all known providers if no model is selected."""
     main = strings(model or settings.get("model"))
     others = (table(settings, "agent", name).get("model") for name in table(settings, "agent"))
     names = {name.partition("/")[0] for name in strings(*main, settings.get("small_model"), *others)}

@@ -31,8 +31,8 @@ class Directory(NamedTuple):
     If the environment variable named by `variable` is set, the path is its value joined with `subdirectory`.
     Otherwise the path is `default`, relative to the home directory.
 
-    A sandboxed agent gets a private replacement for the directory. The replacement has only the files listed
-    in `copied`, `linked`, `logins` and `placeholders`, so the user's conversations stay outside the sandbox.
+    A sandboxed agent gets a private version of the directory, without the user's conversations. That version
+    holds only the files that the other fields list, such as settings and login tokens.
     """
 
     default: str
@@ -44,7 +44,7 @@ class Directory(NamedTuple):
     placeholders: Mapping[str, str] = {}  # files to create, unless one of the user's is linked in their place
 
     def path(self, environ: Mapping[str, str]) -> Path:
-        """Return this directory's path outside the sandbox, given the environment variables `environ`."""
+        """Return the real path of the user's directory, such as `~/.claude`, in the environment `environ`."""
         if override := environ.get(self.variable):
             return Path(override) / self.subdirectory
         return Path(environ.get("HOME") or Path.home()) / self.default

@@ -38,7 +38,7 @@ class Agent:
         self._pause_seconds = pause_seconds
 
     def work(self, prompt: str) -> None:
-        """Act out the script's steps for the task in `prompt`.
+        """Make the edits that the demo's `script.toml` lists for the task described in `prompt`.
 
         The agent's last message becomes the commit message.
         """
@@ -88,7 +88,7 @@ class Agent:
         return tests.returncode == 0
 
     def _ask(self, question: str, answers: list[str]) -> None:
-        """Ask a person a question, which parks the task (it waits for the answer)."""
+        """Ask a person a multiple-choice question. The task then waits for the answer."""
         self._say("The task leaves a choice open. I will check the README first.")
         self._report_call("Read README.md", "read", locations=[{"path": str(Path("README.md").absolute())}])
         self._say("The README does not decide it, so I will ask.")

@@ -86,7 +86,7 @@ def created(directory: Path | None, pause_seconds: float) -> Iterator[Scratch]:
     marker = scratch.directory / _MARKER
     if not marker.exists() and any(scratch.directory.iterdir()):
         raise InvalidRequest(
-            f"{scratch.directory} is not empty and is not an earlier demo: name a new directory"
+            f"{scratch.directory} is not empty and is not an earlier demo's directory: use an empty one"
         )
     with locked(marker, busy=InvalidRequest(f"a demo is running in {scratch.directory}: stop it first")):
         remove_tree(scratch.repository)

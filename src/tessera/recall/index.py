@@ -40,16 +40,18 @@ STEP, DEAD_END = 0, 1
 def index_record(tx: Transaction, row: RecordRow, brief: str = "", together: int = 1) -> None:
     """Add the latest version of a JSON record to the search index.
 
-    `together` is the number of records in the same write, which share one size limit for indexed text.
-    `brief` is used only for tombstones (records of permanently failed tasks), and is the start of the failed
-    task's input.
+    Args:
+        tx: The transaction.
+        row: The record.
+        brief: If the record describes a failed task, an excerpt of that task's input to index with it.
+        together: How many records are being written at once. They share one size limit for indexed text.
     """
     share = plain_text.share_of(together)
     _index_value(tx, row.store, row.key, row.version, row.value.encode(), brief, share)
 
 
 def index_object(tx: Transaction, bucket: str, row: ObjectRow, beginning: bytes) -> None:
-    """Index an object's latest version from the first bytes of its content."""
+    """Add a stored file to the search index. Only `beginning`, the file's first bytes, is indexed."""
     extracted = plain_text.of_bytes(beginning, len(beginning) == row.size, row.content_type, row.key)
     _index_noun(
         tx,
@@ -66,10 +68,10 @@ def beginning(tx: Transaction, publication: Publication) -> bytes:
 
 
 def brief_beginning(tx: Transaction, task_id: str) -> str:
-    """Return the start of a task's input as plain text, for the search index.
+    """Return the first part of a task's input as plain text, for the search index.
 
-    Return an empty string if the input is unreadable or the task belongs to a tenant's private workspace.
-    Other tenants can search the index, so private input must stay out of it.
+    Return an empty string if the input is unreadable or private to one tenant, because all tenants can search
+    the index.
     """
     row: ChunkRow | None = tx.one("brief_beginning", task_id=task_id, bytes=TRIGGER_CHARS_MAX)
     if row is None or not row.bytes:  # SQLite's substr of an empty blob is NULL
@@ -78,20 +80,20 @@ def brief_beginning(tx: Transaction, task_id: str) -> str:
 
 
 def brief_words(start: bytes) -> str:
-    """Extract searchable text from the first bytes of a dead task's JSON input."""
+    """Extract searchable text from `start`, the first bytes of a task's JSON input."""
     extracted = plain_text.of_bytes(start, len(start) < TRIGGER_CHARS_MAX, "application/json", "")
     return f"{extracted.title} {extracted.text}"
 
 
 def needs_backfill(tx: Transaction) -> bool:
-    """Return True if data that was stored before an upgrade still needs to be indexed."""
+    """Return True if the search index still lacks data that an older version of Tessera stored."""
     return tx.one("catch_up_from") is not None
 
 
 def catch_up(tx: Transaction, runtime: Runtime) -> int:
-    """Index the next batch of records or objects that were stored before an upgrade, in key order.
+    """Backfill the search index with one batch of data that an older version of Tessera stored.
 
-    Always return 0: a maintenance job returns the number of tasks that it changed, and indexing changes none.
+    Always return 0. Maintenance jobs return the number of tasks that they changed, and this job changes none.
     """
     row = tx.one("catch_up_from")
     if row is None:
@@ -116,10 +118,7 @@ def catch_up(tx: Transaction, runtime: Runtime) -> int:
 
 
 def _prepare_record(tx: Transaction, pending: UnindexedRow) -> Callable[[], None]:
-    """Read an unindexed record and return a function that indexes it.
-
-    The value is read as bytes, because it may be damaged.
-    """
+    """Read a JSON record that is missing from the search index, and return a function that adds it."""
     params = dict(store=pending.place, key=pending.key, version=pending.version)
     row: SliceRow = tx.one("record_slice", **params, first=0, length=RECORD_BYTES_MAX)
     brief = brief_beginning(tx, pending.key) if pending.place == TOMBSTONES else ""
@@ -169,7 +168,7 @@ def _index_value(
 
 
 def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: str) -> dict[str, object]:
-    """Return the parameters of the SQL statement that adds a record or object to the search index."""
+    """Return the SQL parameters for adding a document's title and text to the search index."""
     words = dict(title=indexable(f"{title} {key}"), text=indexable(text))
     return dict(in_bucket=in_bucket, place=place, key=key, **words)
 
@@ -177,9 +176,10 @@ def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: st
 def reflex_index_statements(
     store: str, key: str, warns: int, text: str
 ) -> list[tuple[str, dict[str, object]]]:
-    """Return the SQL statements, with parameters, that make `text` searchable by `match_reflex`.
+    """Return `(SQL statement name, parameters)` pairs that add `text` to the advice search index.
 
-    `warns` is 0 if `text` describes when a saved procedure applies, and 1 if it describes a failed task.
+    Agents search this index for advice before they start work. `warns` is 0 for saved instructions, and 1 for
+    a warning about a failed task.
     """
     params: dict[str, object] = dict(store=store, key=key, warns=warns)
     return [
@@ -194,9 +194,9 @@ def _index_noun(tx: Transaction, noun: NounRow) -> None:
 
 
 def _index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
-    """Index a saved procedure (`warns` is 0) or a failed task (`warns` is 1) for similarity search.
+    """Make saved instructions (`warns=0`) or a failed task (`warns=1`) searchable by `text`.
 
-    `text` is what queries are compared with. It is None for a malformed record, which gets empty text.
+    If `text` is None, the entry is indexed with an empty string.
     """
     params = dict(store=store, key=key, warns=warns)
     tx.write("add_reflex", **params, text=text or "")

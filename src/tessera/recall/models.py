@@ -30,7 +30,7 @@ class SearchNouns(Model, frozen=True):
 class NounScent(Answer, frozen=True):
     """One search result: the title and a short summary of a stored JSON record or file.
 
-    The title and summary together have at most 150 tokens, at four bytes per token. For a record, `ref` is
+    The title and summary together are at most 600 bytes (about 150 tokens). For a record, `ref` is
     `store/key` and `bucket` is null. For a file, `ref` is `bucket/key` and `store` is null. `size` is in
     bytes.
     """
@@ -99,10 +99,10 @@ class ReadNoun(NounRef, frozen=True):
 
 
 class NounText(Answer, frozen=True):
-    """Part of a stored JSON record or file, as text. It always ends on a character boundary.
+    """An excerpt of a stored JSON record or file, as text.
 
-    `text` has `length` bytes starting at offset `first`, and `size` is the total size. `next` is the offset
-    of the next slice, or null at the end.
+    The excerpt starts at byte offset `first` and is `length` bytes long. To read on, request offset `next`,
+    which is null at the end. `size` is the size of the whole record or file.
     """
 
     ref: str
@@ -126,10 +126,9 @@ class MatchReflex(Model, frozen=True):
 
 
 class ReflexMatch(Answer, frozen=True):
-    """A reflex (a saved procedure) that matches the query. `step` says what to do.
+    """Saved instructions (a "reflex") for a situation that resembles the query.
 
-    The query is compared with the reflex's trigger, which describes when the procedure applies. `exact` is
-    true if the query equals the trigger.
+    `step` holds the instructions. `exact` is true if the query equals the saved description of the situation.
     """
 
     key: str
@@ -148,10 +147,10 @@ class DeadEnd(Answer, frozen=True):
 
 
 class Recalled(Answer, frozen=True):
-    """Advice for a planned piece of work, best match first.
+    """The results of a search for advice about a planned task, best match first.
 
-    `matches` lists saved instructions for similar situations. `warnings` lists similar tasks that failed
-    permanently.
+    `matches` lists instructions that users or agents saved for similar situations. `warnings` lists similar
+    tasks that failed permanently.
     """
 
     matches: list[ReflexMatch]

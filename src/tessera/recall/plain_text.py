@@ -129,7 +129,7 @@ def _of_text(text: str, key: str, bytes_max: int = NOUN_TEXT_BYTES_MAX) -> Extra
 def _of_markdown(text: str, key: str) -> ExtractedText:
     """Extract text from Markdown, taking the title from the front matter or else the first heading.
 
-    The front matter is only metadata, so it is moved to the end of the extracted text.
+    The front matter goes at the end of the extracted text, so that search previews start with the body.
     """
     front = _FRONT_MATTER.match(text)
     metadata = [line(raw) for raw in front[1].splitlines()] if front else []
@@ -168,7 +168,7 @@ def _lines_of(value: Any) -> Iterator[str]:
 
 
 def share_of(nouns: int) -> int:
-    """Return how many bytes of text to index per item when `nouns` items are written in one batch."""
+    """Return how many bytes of text to index per record in a batch. `nouns` is the batch size."""
     return min(NOUN_TEXT_BYTES_MAX, BATCH_TEXT_BYTES_MAX // nouns)
 
 

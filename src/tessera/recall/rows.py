@@ -8,8 +8,8 @@ from tessera.core.rows import Row
 class NounRow(Row, frozen=True):
     """The search index's entry for a stored JSON record or file: its title and extracted text.
 
-    For a file, `in_bucket` is 1 and `place` is its bucket. For a record, `in_bucket` is 0 and `place` is its
-    record store.
+    `place` names the collection that holds the item: a bucket of files if `in_bucket` is 1, or a store of
+    records if it is 0.
     """
 
     in_bucket: int
@@ -29,9 +29,10 @@ class FoundNoun(NounRow, frozen=True):
 
 
 class ReflexRow(Row, frozen=True):
-    """An index entry for a reflex (a saved procedure) or a dead task.
+    """An entry in the advice search index: saved instructions, or a warning about a failed task.
 
-    `key` is the reflex's key or the task's id. `text` is the normalized text to compare with queries.
+    `key` is the key of the instructions, or the task's id. `text` is the normalized text to compare with
+    queries.
     """
 
     key: str
@@ -55,7 +56,7 @@ class SliceRow(Row, frozen=True):
 
 
 class UnindexedRow(Row, frozen=True):
-    """A record or object that was stored before an upgrade and has not been indexed yet."""
+    """A JSON record or file from an older version of Tessera that is not in the search index yet."""
 
     place: str
     key: str

@@ -145,10 +145,11 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
 
 
 def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: MatchReflex) -> Recalled:
-    """Find reflexes (saved procedures) and dead tasks that resemble the query.
+    """Find advice for planned work: saved instructions ("reflexes") and similar tasks that failed.
 
-    Each reflex has a trigger, which describes when to use it. The query is compared with that trigger, and
-    with each dead task's kind, input and error. A dead task is omitted if it was requeued and then succeeded.
+    The query is compared with each reflex's `trigger`, which describes when the instructions apply. It is
+    also compared with the kind, input and error of each dead task. A dead task is omitted if it was requeued
+    and then succeeded.
     """
     grants.require_store_scope(caller)
     query, terms = index_words.folded(request.query), index_words.loosened(index_words.phrases(request.query))
@@ -203,9 +204,9 @@ def _search_result(row: FoundNoun, terms: Sequence[Phrase], best: float) -> Noun
 
 
 def _head(tx: Transaction, request: NounRef) -> tuple[BucketRow | None, int]:
-    """Look up a record or object, and return `(bucket, latest version number)`.
+    """Look up a stored file or JSON record, and return `(bucket, latest version number)`.
 
-    The bucket is None for a record. Raises `NotFound` if there is no such record or object.
+    Only files are kept in buckets, so `bucket` is None for a record. Raises `NotFound` if nothing is found.
     """
     if request.home != "store":
         bucket: BucketRow | None = tx.one("bucket_named", name=request.place)
@@ -229,7 +230,7 @@ def _candidates(
         by_words: The name of the SQL statement that searches by whole words.
         found: The query's words that occur in the index.
         by_parts: The name of the SQL statement that searches by trigrams.
-        misspelt: The trigrams of the query's remaining words, which may be misspelled.
+        misspelt: The trigrams of the query's words that are not in the index, to catch typos.
     """
     rows: list[ReflexRow] = []
     if found:

@@ -31,10 +31,10 @@ def trigger_of(value: Any) -> str | None:
 
 
 def dead_end_of(value: Any, brief: str) -> str | None:
-    """Return the searchable text for a dead task: its kind, last error and input, one per line.
+    """Return the searchable text for a failed task: its kind, last error and input, one per line.
 
-    `value` is the record that describes the dead task, and `brief` is the task's input. Each line is
-    normalized. Returns None if the record is invalid.
+    `value` is a dict with the task's `kind` and `last_error`, and `brief` is the task's input. Returns None
+    if `value` is malformed.
     """
     if not isinstance(value, dict) or not isinstance(value.get("kind"), str):
         return None

@@ -15,7 +15,7 @@ _BEFORE_CHARS = 60  # context shown before a match in a long line
 
 
 class Scent(Struct, frozen=True):
-    """The summary of one search result. `tokens` is the estimated size of the title plus the summary."""
+    """The preview text of a search result. `tokens` estimates the size of its title plus `summary`."""
 
     summary: str
     tokens: int
@@ -23,9 +23,9 @@ class Scent(Struct, frozen=True):
 
 
 def scent(title: str, key: str, text: str, terms: Sequence[Phrase]) -> Scent:
-    """Summarize a text for a search result, using the text's first lines.
+    """Build the preview of a search result from the first lines of `text`.
 
-    If the line that best matches the query is not among the first lines, an excerpt of that line is appended.
+    If the best match for the search `terms` is further down, an excerpt of that line is appended.
     """
     room = _BYTES_MAX - len(title.encode())
     lines = text.split("\n") if text else []
@@ -74,8 +74,8 @@ def _best_line(lines: Sequence[str], terms: Sequence[Phrase]) -> tuple[int, int]
 def _share(text: str, in_one_line: int, terms: Sequence[Phrase]) -> float:
     """Return the fraction of the search `terms` that occur in `text`.
 
-    `in_one_line` is the number of terms in the best-matching line. If that line has them all, `text` is not
-    scanned. The result is never 0, because the search index has already matched `text`.
+    `in_one_line` is how many terms the caller already found in a single line. If that is all of them, `text`
+    is not scanned. At least one term is always counted, because `text` is a search hit.
     """
     if in_one_line < len(terms):
         normalized = folded(text)

@@ -53,7 +53,7 @@ EVENT_MASK: Final = sum(
 class Counting:
     """Accumulates statistics per minute, queue, worker and model from one batch of events.
 
-    A task's wait or run can begin in one batch and end in a later batch, so its start time is tracked too.
+    Waiting times and run times can span batches, so each task's start time is tracked too.
 
     Attributes:
         tallies: The totals so far.

@@ -49,7 +49,7 @@ def without(histogram: str, part: str) -> str:
 
 
 def percentiles(histogram: str) -> tuple[float | None, float | None]:
-    """Return the median and the 95th percentile in seconds, by nearest rank, or None without durations."""
+    """Return a histogram's median and 95th percentile in seconds, or `(None, None)` if it is empty."""
     if not histogram:
         return None, None
     counts = _decode(histogram)
@@ -64,7 +64,7 @@ def percentiles(histogram: str) -> tuple[float | None, float | None]:
 
 
 def longest(histogram: str) -> float:
-    """Return the longest duration in seconds, or 0 without durations. This is faster than a percentile."""
+    """Return a histogram's longest duration in seconds, or 0 if it is empty."""
     index = max(_numbers(histogram)[::2], default=0)
     return _SECONDS[index]
 

@@ -1,4 +1,4 @@
-"""Request and response models of statistics."""
+"""Request and response classes for the statistics API."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ Order = Literal["attempts", "slowest", "failures", "cost", "name"]
 
 
 class AskStatistics(Model, frozen=True):
-    """A request for statistics over a period, in buckets of equal length.
+    """A request for statistics over a period, divided into time buckets of `bucket_seconds` each.
 
-    The period defaults to the last hour, and is widened to whole buckets, which start at multiples of
-    `bucket_seconds` in UTC. `by` gives one series per queue, worker or model. The series are sorted by
-    `order`, and at most `limit` are returned. `totals_only` omits the values of each bucket, which is faster.
+    The period defaults to the last hour. It is widened to whole buckets, aligned to UTC.
+
+    Set `by` to get one series per queue, worker or model. `order` sorts the series, and `limit` caps their
+    number. Set `totals_only` for a faster report that has only each series' totals.
     """
 
     since: Instant | None = None

@@ -1,4 +1,4 @@
-"""The period of a report, and the stored buckets that cover it. Times are in seconds since the Unix epoch."""
+"""Work out the time range of a statistics report and divide it into intervals. Times are Unix seconds."""
 
 from __future__ import annotations
 
@@ -40,7 +40,10 @@ class Period(NamedTuple):
 
 
 def period_of(request: AskStatistics, now_us: int) -> Period:
-    """Return the period that a request covers. Raise `InvalidRequest` if it cannot be reported."""
+    """Return the time range that a statistics request covers.
+
+    Raise `InvalidRequest` if the range is empty, starts too long ago, or has too many time buckets.
+    """
     since_us, until_us = parse_time(request.since, "since"), parse_time(request.until, "until")
     until = now_us // SECOND_US + 1 if until_us is None else -(-until_us // SECOND_US)
     since = until - _DEFAULT_SECONDS if since_us is None else since_us // SECOND_US
@@ -52,7 +55,10 @@ def period_of(request: AskStatistics, now_us: int) -> Period:
         if is_kept and len(period.starts) <= _DEFAULT_BUCKETS_MAX:
             break
     if not is_kept:
-        raise InvalidRequest(f"since: too long ago ({_HISTORY}): move it later or raise `bucket_seconds`")
+        raise InvalidRequest(
+            f"since: too long ago for statistics at this resolution ({_HISTORY}):"
+            " choose a later time, or set `bucket_seconds` to 3600 or 86400 for hourly or daily statistics"
+        )
     if len(period.starts) > STATISTICS_BUCKETS_MAX:
         raise InvalidRequest(
             f"the period has more than {STATISTICS_BUCKETS_MAX:,} buckets: shorten it or raise bucket_seconds"

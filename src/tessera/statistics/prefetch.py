@@ -1,8 +1,8 @@
-"""List the statistics queries that the Cloudflare D1 backend must not check for conflicts.
+"""Exempt some statistics queries from conflict detection on the Cloudflare D1 database.
 
-The D1 backend normally retries a transaction if anything that it read has changed by commit time. The queries
-listed here read data that changes constantly, such as the event log. If they were checked, a statistics
-update on a busy store would retry forever.
+On D1, Tessera retries a transaction if anything that it read has changed by commit time. The queries listed
+here read data that changes constantly, such as the event log. Without the exemption, a statistics update on a
+busy store would retry forever.
 """
 
 from __future__ import annotations

@@ -50,7 +50,7 @@ def table(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStatist
 
 
 def counters(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStatistics) -> Statistics:
-    """Report only counts and costs. Skipping the waiting and run times makes this the fastest report."""
+    """Report only counts and costs. This is faster than a report with waiting times and run times."""
     return _report(tx, caller, request, Durations.NONE)
 
 
@@ -80,7 +80,7 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
     if not request.totals_only:
         if len(shown) * len(period.starts) > STATISTICS_VALUES_MAX:
             raise InvalidRequest(
-                f"the series have more than {STATISTICS_VALUES_MAX:,} buckets together: "
+                f"the report would have more than {STATISTICS_VALUES_MAX:,} data points: "
                 "reduce `limit`, increase `bucket_seconds` or set `totals_only`"
             )
         overall, buckets = (
@@ -133,8 +133,9 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
 def _ranks(totals: dict[Group, Tally], request: AskStatistics) -> dict[Group, tuple[float, ...]]:
     """Return a sort key for each queue, worker or model, according to `request.order`.
 
-    Higher keys come first. Sorting by `slowest` needs percentiles, which are expensive. So entries that are
-    clearly too fast to be among the first `request.limit` results get an empty key.
+    Higher keys come first. With `order="slowest"`, the key is a pair of run-time percentiles, which is
+    expensive to compute. That is skipped for entries too fast to make the top `request.limit`, and their key
+    is `()`.
     """
     rank = _RANKS[request.order]
     if request.order != "slowest":

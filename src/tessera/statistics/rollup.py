@@ -47,9 +47,9 @@ def update_statistics(
 
 
 def is_behind(tx: Transaction, until: int, serials: str | None = None) -> bool:
-    """Return True if the stored statistics still lack data that retention is about to remove.
+    """Return True if some data that is about to be deleted has not been counted in the statistics yet.
 
-    This checks the events up to time `until`, and the LLM calls of the tasks in `serials` (a JSON array of
+    The data is the events up to time `until`, and the LLM calls of the tasks in `serials` (a JSON array of
     task row numbers).
     """
     cursor: RollupCursor = tx.one("rollup_position")
@@ -113,12 +113,12 @@ def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
 
 
 def kept_from(span: int, now: int) -> int:
-    """Return the retention cutoff, in Unix seconds, for statistics with a resolution of `span` seconds."""
+    """Return the Unix time of the oldest statistics still kept in time buckets of `span` seconds."""
     return (now // SECOND_US - STATISTICS_KEPT_SECONDS[span]) // span * span
 
 
 def _locked_jobs(tx: Transaction) -> list[UncountedJob]:
-    """Lock and return a batch of LLM call records whose changes are not in the statistics yet.
+    """Lock and return a batch of LLM call records that are new or updated since the last count.
 
     Records that another transaction is changing are skipped.
     """

@@ -30,10 +30,11 @@ class BucketTotals(Row, frozen=True):
 
 
 class RollupCursor(Row, frozen=True):
-    """How far the stored statistics have got through the event log.
+    """The position in the event log up to which the statistics have been computed.
 
-    `seq` is the last event included, and `next_at` is the time of the next event. `has_jobs` is nonzero if
-    there are uncounted LLM calls, and `has_changes` if there are `UncountedChange` rows.
+    `seq` is the last event counted, and `next_at` is the time of the next event. `has_jobs` is nonzero if LLM
+    calls are waiting to be counted. `has_changes` is nonzero if corrections are waiting, such as from an
+    import.
     """
 
     revision: int
@@ -54,8 +55,8 @@ class EventPage(Row, frozen=True):
 class CountedEvent(Row, frozen=True):
     """An event that affects the statistics.
 
-    `marked` is when the task's current wait or run began, if an earlier statistics update recorded that.
-    `created_at` is the task's creation time, and is set only for `claimed` events.
+    `marked` is when the task started waiting or running, as saved by an earlier batch, or None. `created_at`
+    is the task's creation time, and is set only for `claimed` events.
     """
 
     at: int
@@ -71,7 +72,8 @@ class CountedEvent(Row, frozen=True):
 class UncountedJob(Row, frozen=True):
     """An LLM call record that is new or has changed since the statistics were last updated.
 
-    The `counted_*` fields hold the values that the statistics currently include, if any.
+    If the call was counted before, the `counted_*` fields hold the queue, cost and tokens that were counted
+    then.
     """
 
     job: int
@@ -88,7 +90,11 @@ class UncountedJob(Row, frozen=True):
 
 
 class JobVersion(Row, frozen=True):
-    """The id of an LLM call record (`job`), and the number of updates to it that statistics lack."""
+    """A version check for an LLM call record, used to detect concurrent updates.
+
+    `job` is the record's id. `uncounted` is how often the record has changed since it was last counted in the
+    statistics.
+    """
 
     job: int
     uncounted: int

@@ -35,10 +35,11 @@ class Durations(Flag):
 
 
 class Selection:
-    """The statistics of some queues, filtered by a request's worker and model.
+    """Reads the statistics for the queues, worker and model that a request asks about.
 
-    Recent activity that has not been aggregated yet is added on the fly. If there is too much, it is left out
-    and `complete` is False. `progress` shows how far aggregation has got, from 0 to 1.
+    Recent events that are not in the stored totals yet are counted on the fly. If there are too many such
+    events, they are left out and `complete` is False. `progress` is then the fraction of the event log that
+    the totals cover.
     """
 
     def __init__(self, tx: Transaction, request: AskStatistics, queues: str | None) -> None:
@@ -67,7 +68,11 @@ class Selection:
     def totals(
         self, since: int, until: int, by: str | None, durations: Durations
     ) -> defaultdict[Group, Tally]:
-        """Return the totals of each queue, worker or model (per `by`) over a range of whole minutes."""
+        """Return the totals from `since` to `until`, grouped `by` "queue", "worker" or "model".
+
+        Both times are Unix seconds and must be whole minutes. If `by` is None, the only key is an empty
+        string.
+        """
         totals: defaultdict[Group, Tally] = defaultdict(Tally)
         for part in cover(since, until):
             for row in self._stored(part, part.until - part.since, by, None, durations):
@@ -125,12 +130,9 @@ class Selection:
 
 
 def _add_uncounted(tx: Transaction, counting: Counting) -> bool:
-    """Add recent, not yet aggregated activity to `counting`. Return True on success.
+    """Count the recent activity that the stored statistics lack, and add it to `counting`.
 
-    If there is too much of that activity, add nothing and return False.
-
-    Each query finds its starting point in SQL instead of taking it as a parameter. The queries are then the
-    same on every call, so the Cloudflare D1 backend can prefetch them all in one round trip.
+    Return True on success. If there is too much to count, add nothing and return False.
     """
     events_max = STATISTICS_EVENTS_PAGE * STATISTICS_UNCOUNTED_PAGES_MAX
     jobs_max = STATISTICS_JOBS_PAGE * STATISTICS_UNCOUNTED_PAGES_MAX

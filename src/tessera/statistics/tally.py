@@ -49,7 +49,7 @@ class Tally(Struct, gc=False):
     runs: str = ""
 
     def add(self, other: Tally | BucketTotals) -> None:
-        """Add other totals to these."""
+        """Add the counters and histograms of `other` to this tally, in place."""
         self.done += other.done
         self.failed += other.failed
         self.expired += other.expired
@@ -86,10 +86,10 @@ class Tally(Struct, gc=False):
 
 
 def details_of(worker: str, model: str) -> tuple[int, ...]:
-    """Return the breakdowns that activity by `worker` and `model` counts towards, as bit masks.
+    """Return the groupings under which to count an event, as bit masks of `BY_WORKER` and `BY_MODEL`.
 
-    0 means the whole queue, and is always included. Masks with `BY_WORKER` or `BY_MODEL` are included if
-    `worker` or `model`, respectively, is not empty.
+    For example, an event with a `worker` but no `model` gives `(0, BY_WORKER)`: it is counted once for the
+    whole queue (0) and once for that worker.
     """
     by_worker = (0, BY_WORKER) if worker else (0,)
     return (*by_worker, *(detail | BY_MODEL for detail in by_worker)) if model else by_worker

@@ -1,4 +1,7 @@
-"""The handler behind `tessera work --agent`: each lease is one turn of a conversation with an agent."""
+"""The handler behind `tessera work --agent`, which runs tasks over the Agent Client Protocol (ACP).
+
+Each time a task is claimed, the handler prompts the agent and waits for it to finish responding.
+"""
 
 from __future__ import annotations
 
@@ -155,8 +158,8 @@ class AcpHandler(TaskHandler):
             return None if await asyncio.to_thread(asker.was_just_answered) else asker.pending
         if turn is None and is_resumed and not (context.stopping or conversation.has_worked):
             raise Failed(
-                "the agent seems stuck: its conversation was resumed, but the lease ran out with no output."
-                " Check that the agent program works and can reach its model"
+                "the agent seems stuck: it was asked to continue the task, but produced no output before the"
+                " time limit. Check that the agent program works and can reach its model"
             )
         if turn is None:
             return None
@@ -223,9 +226,10 @@ def _record_end(conversation: Conversation, job: ModelJob, turn: Turn | None) ->
 
 
 def _turn_seconds(lease: Lease) -> float:
-    """Return how long an agent's turn may run: the lease's maximum length, minus time to clean up.
+    """Return the seconds that an agent may work on a prompt: the lease's time limit, minus cleanup time.
 
-    If the agent needs longer, the task is released and the next lease resumes the conversation.
+    If the agent needs longer, the task is released, and the conversation resumes when the task is claimed
+    again.
     """
     seconds = (instant_us(lease.hard_expires_at) - instant_us(lease.claimed_at)) / SECOND_US
     return seconds - min(RESERVED_SECONDS, seconds / 4)

@@ -46,10 +46,9 @@ def _configure_models() -> None:
 
 
 def _define_models() -> None:
-    """Import `acp.schema`, making pydantic build the validators of its union types on first use.
+    """Import `acp.schema` quickly, by deferring the validators of its union types until first use.
 
-    The union types derive from `pydantic.RootModel`, so that class's configuration is changed for the
-    duration of the import.
+    The union types inherit their configuration from `pydantic.RootModel`, which is patched during the import.
     """
     settings = pydantic.RootModel.model_config
     pydantic.RootModel.model_config = {**settings, "defer_build": _CAN_DEFER}

@@ -43,7 +43,7 @@ class Approvals:
     granted permissions, but not its refusals or spending approvals.
 
     Attributes:
-        spending: Maps the `key` of each request to exceed the budget to `ALLOW` or `REFUSE`.
+        spending: The answers (`ALLOW` or `REFUSE`) to requests for more budget, by `Request.key`.
     """
 
     def __init__(self, store: Tessera, task_id: str, relatives: Sequence[str] = ()) -> None:
@@ -78,9 +78,8 @@ class Approvals:
 def budget_relatives(store: Tessera, task_id: str) -> list[str]:
     """Return the ids of the other tasks that share a task's budget.
 
-    These are the tasks in the same queue that are connected to it by splits: its parent, children, siblings
-    and so on. They share one budget because an agent could otherwise multiply its budget by splitting its
-    task.
+    These are its parent, subtasks, siblings and so on, within the same queue. They share one budget because
+    an agent could otherwise multiply its budget by creating subtasks.
     """
     own = store.task(task_id)
     found, seen, pending = [], {task_id}, [own]

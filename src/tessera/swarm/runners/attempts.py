@@ -41,10 +41,10 @@ class Attempts:
     shared_worktree: Callable[[], Worktree | None]  # the worktree that all tasks use, if there is one
 
     def is_finished(self, saved: Checkpoint, lease: Lease) -> bool:
-        """Check whether the task's work is already committed, and if so get ready to submit it.
+        """Recover work that was committed but never submitted, for example because the worker crashed.
 
-        This happens if a worker stopped between committing and submitting. The task's old worktrees are then
-        removed, and the commit is fetched if necessary. Return True if the commit is available.
+        Remove the task's old worktrees, and fetch the commit if necessary. Return True if there is such a
+        commit and it is ready to submit.
         """
         if saved.finished is None or saved.failures != lease.failures:
             return False
@@ -54,7 +54,7 @@ class Attempts:
     def resume(self, saved: Checkpoint, lease: Lease, news: list[str]) -> Worktree | None:
         """Return the worktree of the attempt recorded in `saved`, or None if it cannot be resumed.
 
-        Notes for the agent's prompt are appended to `news`.
+        If the worktree has moved, a sentence that tells the agent so is appended to `news`.
         """
         worktrees = self.repository.worktrees
         if (saved.failures, saved.children) != (lease.failures, len(lease.children)):
@@ -73,8 +73,8 @@ class Attempts:
     ) -> tuple[Checkpoint, Worktree, list[str]]:
         """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt.
 
-        `author` is given when the task is to address review comments. It is the reviewed attempt's
-        checkpoint, and lets the new attempt continue that conversation.
+        If the task is to address review comments, pass the checkpoint of the reviewed attempt as `author`.
+        The agent then continues the conversation in which it wrote the code.
         """
         lease, repository = context.lease, self.repository
         named = Path(author.worktree.path).name if author else ""
@@ -170,8 +170,8 @@ class Attempts:
     def leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:
         """Commit a worktree's remaining changes with `message`, then remove the worktree.
 
-        If all tasks share the worktree, the changes are still committed, but the worktree is kept with a
-        detached HEAD. The task's branch is deleted if it has no new commits.
+        A live session (an interactive agent) reuses one worktree for all its tasks, so that worktree is kept,
+        with a detached HEAD. The task's branch is deleted if it has no new commits.
         """
         try:
             if self.shared_worktree() is None:
@@ -185,10 +185,10 @@ class Attempts:
     def _interrupted_work(
         self, context: Context, previous: Checkpoint | None, last: TaskView, earlier: Mapping[str, str]
     ) -> Work | None:
-        """Return the last attempt's branch and commit, if the new attempt should continue from them.
+        """Return the branch and commit of an interrupted attempt, so that the new attempt can continue it.
 
-        That is the case after an interruption, such as a worker shutdown. Return None if the last attempt
-        failed.
+        Return None if the last attempt failed instead of being interrupted (by a worker shutdown, for
+        example). `earlier` maps the branches of the task's earlier attempts to their commits.
         """
         is_complete = previous is not None and previous.answer is not None
         if not (self.continues_work or is_complete) or not earlier:
@@ -213,8 +213,8 @@ class Attempts:
 def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:
     """Return the task that wrote the checkpoint `previous`.
 
-    This is usually the current task. But a task created by a requeue inherits its checkpoint, so the result
-    can be the original task.
+    This is usually the current task. After a requeue it can be the original task, whose checkpoint the new
+    task inherited.
     """
     task = writer = context.store.task(context.lease.task_id)
     with suppress(NotFound):  # deleted after its retention period

@@ -1,4 +1,4 @@
-"""The checkpoint of an agent's task: its worktree, conversation and progress, for the next lease."""
+"""The saved state from which an agent resumes an interrupted task, such as its worktree and session."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ class Finished(Struct, frozen=True):
 
 
 class Checkpoint(Struct):
-    """The state of an attempt. Field names are stored, so they must not change."""
+    """The state needed to resume an attempt at a task, such as its worktree and agent session.
+
+    It is saved as JSON in the store, so do not rename its fields.
+    """
 
     program: str
     session: str  # empty if there is no conversation to resume
@@ -46,7 +49,7 @@ class Checkpoint(Struct):
     continues: str = ""  # the session of the task's previous round, until it has received the feedback
 
     def take_answers(self, lease: Lease) -> list[str]:
-        """Return the answers that arrived since the last prompt, as sentences for the agent's next prompt.
+        """Return people's new answers to the task's questions, as sentences for the agent's next prompt.
 
         The answers are marked as delivered, so the next call does not repeat them.
         """

@@ -1,4 +1,4 @@
-"""Git hooks that enforce path locks on the commits that an agent makes itself.
+"""Git hooks that enforce a task's path locks when its agent runs `git commit`.
 
 A task that locks paths (`path:src`) may change only files under those paths. A task without path locks may
 change any file that no other task has locked.

@@ -1,9 +1,10 @@
 """Run the repository's `pre-commit` and `commit-msg` hooks on a task's complete change.
 
-The hooks run in the agent's prepared worktree, where their tools are installed, before the work is pushed
-anywhere. The hook scripts come from the user's own checkout of the repository, so an agent cannot weaken
-them. If that checkout has no hooks, Tessera runs any that the setup command installed in the worktree (as the
-husky hook manager does). Other hooks are not run, because they might push or deploy unchecked work.
+The hooks run in the agent's worktree, where their tools are installed, before the work is pushed anywhere.
+The scripts come from the user's own checkout, so an agent cannot weaken them. If that checkout has none,
+Tessera uses the scripts that the setup command installed in the worktree, for example with husky.
+
+Only these two hooks are run, because a hook such as `post-commit` might push or deploy unchecked work.
 """
 
 from __future__ import annotations
@@ -126,7 +127,7 @@ class CommitHooks:
 
 
 def _installed_hooks(repository: Repository, worktree: Worktree) -> Path | None:
-    """Return the directory that `core.hooksPath` names for the agent, if it is inside the worktree."""
+    """Return the agent's git hooks directory (`core.hooksPath`), or None unless it is in `worktree`."""
     name = dict(repository.clone.user_settings).get("core.hookspath", "")
     config = untrusted_files.read(worktree.agent.path, "config", ref_files.TEXT_BYTES_MAX) or b""
     if b"hookspath" in config.lower():

@@ -22,8 +22,8 @@ _TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
 def compose(title: str, answer: str, earlier_summary: str, trailers: Iterable[tuple[str, str | None]]) -> str:
     """Build a commit message from the task's `title`, the agent's final `answer` and `trailers`.
 
-    If the agent has revised its work, `earlier_summary` describes the previous version and is included too. A
-    trailer without a value is omitted.
+    If the agent revised its work after a review, `earlier_summary` is its summary from before the review, and
+    is included too. A trailer without a value is omitted.
     """
     subjects = _SUBJECT.findall(answer) or _SUBJECT.findall(earlier_summary)
     summaries = dict.fromkeys(

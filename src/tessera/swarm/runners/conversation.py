@@ -50,7 +50,7 @@ class TurnFailed(Exception):
 
 
 class Turn(Struct):
-    """The result of one prompt."""
+    """The agent's response to one prompt: its final message and why it stopped."""
 
     answer: str
     stop_reason: str
@@ -64,7 +64,7 @@ class Conversation:
 
     Attributes:
         session_id: The program's id for the session, once it is open.
-        run: The model, and the usage of the turn so far.
+        run: The model, tokens and cost of the current turn (the agent's response to a prompt).
         updated: Set whenever `run` may have changed.
         has_worked: True once the agent has written or done anything in the turn.
     """
@@ -143,7 +143,8 @@ class Conversation:
             tools: The command of the MCP server that provides Tessera's tools. Empty for no tools.
             session_id: The session to resume, or None.
             session_usd: The cost of that session so far.
-            usd_max: The most that the turn may cost. Claude Code enforces this itself, because it reports
+            usd_max: The most that the turn may cost. It is passed to Claude Code to enforce, since Tessera
+                learns
                 its cost only when a turn ends.
         """
         self._directory = self._transcript.directory = str(directory)
@@ -271,7 +272,7 @@ class Conversation:
                 self._deciding.cancel()
 
     async def close(self) -> None:
-        """Cancel the turn, then terminate the program and every process that it started."""
+        """Cancel any running prompt, then terminate the agent program and all of its child processes."""
         if self._turn_running is not None and not self._turn_running.done():
             with suppress(Exception):
                 await self._cancel()
@@ -293,8 +294,8 @@ class Conversation:
     ) -> RequestPermissionResponse:
         """Respond to the agent's request for permission to run a tool call.
 
-        If a person must decide and does not answer in time, the turn is cancelled so that it can resume
-        later.
+        If a person must decide and does not answer in time, the agent is interrupted. The conversation
+        resumes after they answer.
         """
         call = self._calls[tool_call.tool_call_id]
         call.merge(tool_call)
@@ -333,7 +334,7 @@ class Conversation:
         return None if self._is_cancelled or self._failure else deciding.result()
 
     async def session_update(self, session_id: str, update: Any, **_: Any) -> None:
-        """Track the agent's messages, progress and usage."""
+        """Handle an update from the agent program, recording its messages, progress and usage."""
         if self._turn_running is None:
             return  # loading a session replays its history
         self._transcript.update(update)

@@ -26,7 +26,7 @@ MERGE_SUBJECT: Final = "Begin with"
 
 @dataclass
 class Merged:
-    """The result of merging the commits that a task builds on into its worktree."""
+    """The result of merging earlier work, such as the branches of dependencies, into a task's worktree."""
 
     situation: list[str] = field(default_factory=list)  # paragraphs for the agent's prompt
     other_bases: list[str] = field(default_factory=list)
@@ -62,7 +62,10 @@ def needed_by(context: Context, repository: Repository, base: str) -> list[Work]
 
 
 def _is_settled(store: Tessera, repository: Repository, task_id: str, base: str) -> bool:
-    """Return True if a task's pull request is already merged into `base` or will never be merged."""
+    """Return True if a task's pull request is merged and in commit `base`, or will never be merged.
+
+    Either way, a task that depends on it does not need its branch.
+    """
     dependency = resolution.resolve(store, task_id) if repository.uses_pull_requests else None
     if dependency is None or dependency.state is resolution.State.FAILED:
         return dependency is not None
@@ -71,7 +74,7 @@ def _is_settled(store: Tessera, repository: Repository, task_id: str, base: str)
 
 
 def missing(repository: Repository, work: Work) -> str:
-    """Return an error message for a task's commit that is missing from this clone, with the fix."""
+    """Return an error message that says a task's commit is missing from this clone, and how to get it."""
     problem = f"{work.branch} ({work.commit[:12]}) is not in {repository.root}"
     if repository.remote is None:
         return f'{problem}. If it is in another clone, set push = "origin" under [landing] in every clone.'
@@ -83,8 +86,8 @@ def merge(
 ) -> Merged:
     """Merge the earlier branches in `works` into `worktree`, stopping at the first conflict.
 
-    `rejected` is a previous attempt that a git hook or a file check rejected. It is applied last, as a squash
-    merge, because its history may contain something that must not be merged, such as a secret.
+    `rejected` is an earlier attempt that failed a commit check. Its changes are applied last, so that the
+    agent can fix them. They are squashed, to leave out commits that may contain a secret or a huge file.
     """
     git, merged = worktree.git, Merged()
     bases = {commit for work in (*works, rejected) if work for commit in work.bases}

@@ -19,10 +19,13 @@ class Chooser:
     """Chooses each task's agent program and model: the worker's first choice, or a fallback."""
 
     def __init__(self, limits: AgentLimits, resumes: Sequence[Agents], say: Callable[[str], object]) -> None:
-        """Create a chooser for the programs and models in `limits.choices`.
+        """Set up the selection of agent programs and models. The candidates are `limits.choices`.
 
-        `resumes` lists extra `[[agents]]` blocks besides the worker's own. Their agent programs only resume
-        existing conversations, and never start new attempts.
+        Args:
+            limits: The worker's candidates, and which LLM provider accounts are paused.
+            resumes: Other `[[agents]]` configuration blocks. Their programs are used only to continue
+                conversations that they started.
+            say: Prints a message for the user.
         """
         self._accounts = limits.accounts
         self._own = limits.choices
@@ -33,8 +36,8 @@ class Chooser:
     def choice_of(self, saved: Checkpoint) -> Choice | None:
         """Return the agent program and model with which to continue the attempt in `saved`.
 
-        If the attempt's exact settings are no longer configured, return the first configured choice that runs
-        the same agent program. Return None if there is no such choice.
+        If the attempt's exact settings are no longer configured, use other settings for the same agent
+        program. Return None if that program is no longer configured at all.
         """
         same_program = [choice for choice in self._known if choice.name == saved.program]
         exact = [choice for choice in same_program if choice.key == saved.choice]
@@ -43,11 +46,10 @@ class Chooser:
     def choose(self, context: Context, resumed: Checkpoint | None, title: str) -> Choice | None:
         """Choose the agent program and model for a claimed task.
 
-        Choices whose LLM provider account is paused by a usage limit are skipped. Return None if none is
-        left.
+        LLM provider accounts that have hit a usage limit are skipped. Return None if all of them have.
 
-        `resumed` is the checkpoint of the attempt to continue, if any. That attempt keeps its program and
-        model if possible. Otherwise the fallback is recorded in `resumed`.
+        To continue an attempt, pass its checkpoint as `resumed`. The attempt keeps its program and model if
+        they are still usable. `resumed` is updated with whichever are chosen.
         """
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
@@ -77,9 +79,9 @@ class Chooser:
         return chosen
 
     def seconds_until_available(self, account: str, pause_seconds: float) -> float:
-        """Return how many seconds a task must wait now that the LLM provider `account` is paused.
+        """Return how many seconds a task must wait after an LLM provider account hits its usage limit.
 
-        This is `pause_seconds`, or less if the worker can fall back to another account sooner.
+        This is `pause_seconds`, the pause of `account`, or less if a fallback account is available sooner.
         """
         paused = self._accounts.paused()
         if account not in paused:  # the pause was not recorded, so the next lease would not switch
@@ -88,9 +90,10 @@ class Chooser:
         return min([pause_seconds, *others])
 
     def _retries(self, context: Context) -> int:
-        """Count a task's failures, plus the times that the merge queue asked for changes to its work.
+        """Count how often a task's work has failed or been returned by the merge queue for changes.
 
-        Each request for changes is a separate task, so failures are summed over the whole chain of tasks.
+        Returned work is redone in a new task, so the failures of the tasks that this one replaces are
+        included.
         """
         lease, store = context.lease, context.store
         retries = lease.failures

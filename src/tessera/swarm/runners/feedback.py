@@ -20,13 +20,13 @@ from tessera.worker import Context
 
 
 def author_of(context: Context, repository: Repository) -> Checkpoint | None:
-    """For a task that addresses review comments, return the checkpoint of the attempt under review.
+    """Return the checkpoint of the agent conversation that should receive a task's review comments.
 
-    The task continues that attempt's conversation. Return None if a new conversation is needed, which is
-    when:
+    That is the conversation in which the reviewed code was written. Return None, to start a new conversation,
+    if:
 
-    - the changes were requested by the merge queue and not by a reviewer,
-    - this task has already failed once, or
+    - the task has no comments from a reviewer (those from the merge queue do not count),
+    - the task has already failed once, or
     - the conversation is not on this machine.
     """
     store, lease = context.store, context.lease

@@ -29,11 +29,14 @@ def commit_work(
     run: RunCommand,
     say: Callable[[str], object],
 ) -> str:
-    """Commit the agent's remaining changes, run the commit checks, and return the commit message.
+    """Commit the agent's remaining changes and run the commit checks.
+
+    Returns:
+        The final commit message: `message`, with any edits by git hooks.
 
     Raises:
         Failed: The work cannot be committed, for example because of conflict markers or an unfinished rebase.
-        Rejected: A hook rejected the work, or it adds a very large file or a local file such as `.env`.
+        Rejected: A hook rejected the work, or it adds a very large file or a private file such as `.env`.
         Blocked: A hook is broken.
     """
     place = saved.worktree
@@ -58,9 +61,12 @@ def commit_work(
 
 
 def _require_finished(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
-    """Raise `Failed` unless the worktree holds all of the agent's work in a state that can be committed."""
+    """Raise `Failed` if the agent left its worktree in a state that cannot be committed.
+
+    Examples are an unfinished rebase, a rewritten starting commit, or a switch to an unrelated branch.
+    """
     if worktree.is_empty():
-        raise Failed("the agent deleted its whole worktree")
+        raise Failed("the agent deleted its whole worktree, so there is nothing to commit")
     worktree.repair_link()
     worktree.recover_head()
     if operation := worktree.unfinished_operation():
@@ -88,8 +94,8 @@ def _return_to_branch(
     own = git.resolve(ref) or place.base
     if not git.is_ancestor(own, "HEAD"):
         raise Failed(
-            f"the agent switched away from the branch {place.branch}, so its result lacks some of that"
-            " branch's commits. The agent must stay on the task's branch"
+            f"the agent switched away from the branch {place.branch}, and left some of the task's"
+            " commits behind. The agent must stay on the task's branch"
         )
     users = repository.checkout.git.resolve(HEADS + other) if other else None
     is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]

@@ -85,7 +85,11 @@ class TaskHandler(ABC):
         )
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
-        """Work on a task and return its output, or an outcome that parks or releases it."""
+        """Run an agent on a claimed task, and return the task's output.
+
+        Return `Park` instead if the task must wait for a person's answer, or `Release` if it should go back
+        to its queue.
+        """
         secrets = known_secrets.of_worker(self._settings.spec, self._settings.store_env)
         with recording.attempt(context, await asyncio.to_thread(list, secrets)):
             try:
@@ -195,7 +199,11 @@ class TaskHandler(ABC):
                 )
 
     def _may_continue(self, saved: Checkpoint) -> bool:
-        """Return True if this handler can continue the checkpointed attempt instead of starting over."""
+        """Return True if the attempt in `saved` can be continued instead of started over.
+
+        It can if the agent had finished, if a fallback agent is to take over, or if the conversation can be
+        resumed.
+        """
         takes_over = saved.awaits_fallback and self._shared_worktree() is None
         return saved.answer is not None or takes_over or self._can_resume(saved)
 
@@ -207,7 +215,7 @@ class TaskHandler(ABC):
         over_budget = self._budget(saved).question(approvals.spending, used)
         if over_budget is not None and approvals.decision(over_budget) == REFUSE:
             raise Failed(
-                f"the task's budget is used up, and a person has refused to let it spend {over_budget.what}."
+                f"the task's budget is used up, and a person refused to spend {over_budget.what}."
                 " To allow more, raise `task_usd` or `task_tokens` under [[agents]]"
             )
         try:

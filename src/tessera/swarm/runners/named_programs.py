@@ -1,4 +1,4 @@
-"""Resolve the paths of executables and scripts in an agent's configured command line."""
+"""Find the executable and script of an agent's command, in its worktree or in the user's checkout."""
 
 from __future__ import annotations
 
@@ -61,9 +61,10 @@ def locate_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tu
 
 
 def _programs_in(argv: Sequence[str]) -> list[int]:
-    """Return the indexes in `argv` of the executable's path and of the script, where present.
+    """Return the indexes of the words in `argv` that are file paths of an executable or script.
 
-    For example, the result is `[0]` for `./agent -v` and `[1]` for `python agent.py`.
+    For example, the result is `[0]` for `./agent -v`. It is `[1]` for `python agent.py`, because `python` is
+    looked up in `PATH`.
     """
     words = [
         index
@@ -78,7 +79,10 @@ def _programs_in(argv: Sequence[str]) -> list[int]:
 
 
 def _is_managed(path: Path, workspaces: Workspaces) -> bool:
-    """Return True if `path` is under Tessera's state directory or a sandbox-writable directory."""
+    """Return True if `path` is in Tessera's state directory or in a directory that agents can write to.
+
+    An agent may control such a file, so it must not be used to decide what the sandbox can read.
+    """
     settings, root = workspaces.sandbox_settings, workspaces.repository.root
     writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]
     return any(

@@ -55,8 +55,8 @@ def install(package: str, version: str, say: Say, node: str) -> Path:
 def _install_once(command: Sequence[str], name: str, env: Mapping[str, str], say: Say) -> Path:
     """Run the installer `command` with a new directory as its `--prefix`. Return that directory.
 
-    Nothing is run if the directory already exists. It appears atomically, so an interrupted installation is
-    never used.
+    Nothing is run if the directory already exists. The directory gets its final name only when the installer
+    succeeds, so a partial installation is never used.
     """
     data = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share")
     directory = data / "tessera" / "adapters" / name

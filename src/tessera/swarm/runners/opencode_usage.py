@@ -1,10 +1,8 @@
-"""Make opencode report the usage of every model request while a turn runs.
+"""Make the agent program opencode report its token usage and cost after every LLM request.
 
-Over the Agent Client Protocol (ACP), opencode reports only a turn's last request, and only when the turn has
-ended. When opencode hits a usage limit, it waits without reporting anything.
-
-Tessera's opencode plugin reports each request and each limit over the ACP connection, which works in any
-sandbox.
+By default, opencode reports usage only after it has finished responding to a prompt, and only for its last
+LLM request. When it hits a usage limit, it waits silently. Tessera therefore loads a plugin into opencode
+that reports each request and each limit.
 """
 
 from __future__ import annotations

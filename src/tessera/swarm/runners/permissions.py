@@ -51,7 +51,7 @@ class Request(Struct, frozen=True):
     """An action that an agent wants to take.
 
     Attributes:
-        kind: The kind of tool, such as "edit" or "execute", or "spend" to exceed the task's budget.
+        kind: The type of action, such as "edit" or "execute". "spend" is a request for more budget.
         what: The command, the URL, the files or the tool's name.
         paths: The files that the action touches.
         is_our_tool: True for a call of one of Tessera's own tools.
@@ -90,7 +90,8 @@ class Request(Struct, frozen=True):
     def answer_schema(self) -> dict[str, list[str]]:
         """The JSON Schema of a person's answer: "allow", "always" or "refuse".
 
-        "always" is not offered for spending requests or for incompletely described actions.
+        "always" is not offered for a budget increase, or if the agent program left out details of the action,
+        such as which files it changes.
         """
         is_reusable = self.is_complete and self.kind != "spend"
         return {"enum": [ALLOW, ALWAYS, REFUSE]} if is_reusable else ANSWER_SCHEMA
@@ -113,7 +114,7 @@ class Rules:
         self._rules = [_parse_rule(rule) for rule in allowed]
 
     def allow(self, request: Request, worktree: str) -> bool:
-        """Return True if the request needs no approval."""
+        """Return True if the agent may take the action in `request` without asking a person."""
         kind, patterns, root = request.kind, self._patterns(request.kind), Path(worktree).resolve()
         if request.is_our_tool or kind == "think" or "*" in patterns:
             return True

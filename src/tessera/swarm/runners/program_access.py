@@ -53,7 +53,7 @@ def program_access(
         worktree: The worktree in which it will run.
         name: The name of the program's executable.
         model: The `model` setting, which can select a provider.
-        executables: Other programs that it needs, such as its adapter.
+        executables: Other executables that it needs, such as Node.js.
         conversation: A worktree name. Conversations are saved per worktree, and this selects which ones the
             program sees. Default: the name of `worktree`.
 
@@ -113,8 +113,8 @@ def _redirect(program: AgentProgram, root: Path, home: Path, environ: Mapping[st
     Each directory is linked into `home`, the sandbox's home directory. Return the environment variables to
     set, such as `CODEX_HOME`.
 
-    XDG variables also affect other tools, so they are normally left unset. They are returned only to override
-    the user's own value, or if linking fails.
+    XDG variables also affect other tools, so they are returned only when the link is not enough. That is the
+    case if the user has set the variable, or if creating the link fails.
     """
     env = {}
     for part in program.directories:

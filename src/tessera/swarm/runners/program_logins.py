@@ -126,10 +126,7 @@ def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -
 
 
 def _is_token(value: object) -> bool:
-    """Return True if `value` looks like an OAuth token or an expiry time.
-
-    An empty value returns False, so that a token cleared by a failed refresh never overwrites the user's.
-    """
+    """Return True if `value` looks like an OAuth token or an expiry time. Empty values do not."""
     return isinstance(value, str | int | float) and bool(value and _TOKEN.fullmatch(str(value)))
 
 

@@ -40,10 +40,10 @@ def directory(repository: Repository, worktree_name: str, program: str) -> Path:
 def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree: Path) -> list[Path]:
     """Copy and link the user's settings for an agent program into its private directory `root`.
 
-    Return the linked files, which the sandbox must be able to read.
+    Return the paths that the links point to. The caller must give the sandbox read access to them.
 
-    If writing fails, for example because an agent replaced a directory with a file, `root` is deleted and
-    recreated. The program also saves its conversations in `root`, so those are then lost.
+    If `root` cannot be written, for example because an agent damaged it, it is deleted and recreated. Any
+    conversations saved there are lost.
     """
     try:
         return _seed(root, program, environ, worktree)

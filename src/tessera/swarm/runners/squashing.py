@@ -1,7 +1,7 @@
 """Squash a task's commits before they are pushed, so that unchecked content is not published.
 
-The repository's `pre-commit` hook checks only a task's complete change, not each commit. An intermediate
-commit could therefore contain a secret that a later commit deleted.
+Tessera runs the repository's `pre-commit` hook once, on the task's combined diff. The hook would miss a
+secret that one commit adds and a later commit deletes, so the intermediate commits are dropped.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS
 def drop_unchecked_history(
     repository: Repository, worktree: Worktree, saved: Checkpoint, has_hook: bool
 ) -> bool:
-    """Squash the task's unchecked commits into one. Return True if the history was rewritten.
+    """Squash task commits that the `pre-commit` hook may not have seen. Return True if any were squashed.
 
     Which commits are squashed depends on the settings:
 

@@ -31,21 +31,22 @@ class Used(Struct, frozen=True):
     tokens: int = 0
 
     def plus(self, run: AgentRun) -> Used:
-        """Return this usage with a run's usage added."""
+        """Return these totals plus the cost and tokens of the agent run `run`."""
         return Used(self.usd + (run.cost_usd or 0), self.tokens + tokens_in(json_text(run.usage)))
 
 
 class TaskBudget(Struct, frozen=True):
     """A task's spending limits, in dollars and tokens.
 
-    A person can approve exceeding a limit, which adds the original amount: $10 becomes $20, then $30.
+    A person can approve more spending. Each approval raises the limit by its original amount: $10 becomes
+    $20, then $30.
     """
 
     usd: float | None = None
     tokens: int | None = None
 
     def question(self, decided: Mapping[str, str], used: Used) -> Request | None:
-        """Return a request to spend more if `used` has reached the budget, or else None.
+        """Check `used` against the budget. If the budget is spent, return a request for a person to raise it.
 
         `decided` holds people's answers to earlier spending requests. Each approval raises the budget.
         """
@@ -92,7 +93,7 @@ def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
 
 
 def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:
-    """Return the usage of a queue's tasks and of their reviews."""
+    """Return the dollars and tokens spent on a queue's tasks, including the reviews of their work."""
     costs = [store.costs(queue, since)]
     with suppress(Forbidden, NotFound):  # nothing lands, or the key is only for the tasks
         costs.append(store.costs(landing_tasks.queue_for(queue), since))

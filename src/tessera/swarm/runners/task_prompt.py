@@ -102,7 +102,7 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
 
 
 def unfinished_work(place: TaskBranch) -> str:
-    """Return a sentence for the prompt that points the agent to its worktree's unfinished work."""
+    """Return a sentence that tells the agent that its worktree has changes from an earlier attempt."""
     return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
 
 

@@ -32,7 +32,10 @@ def connect(path: str) -> socket.socket:
 
 
 def relay(path: str) -> int:
-    """Copy stdin to the socket and the socket to stdout, until the worker closes the connection."""
+    """Connect stdin and stdout to the Unix socket at `path`, on which Tessera's worker serves MCP tools.
+
+    Return an exit code when the connection closes.
+    """
     try:
         connection = connect(path)
     except OSError as error:
@@ -47,9 +50,10 @@ def relay(path: str) -> int:
 
 
 def check_paths(path: str) -> int:
-    """Ask the worker at the socket `path` whether the files named on stdin may be committed.
+    """Check the file names on stdin against the tasks' path locks, for the git `pre-commit` hook.
 
-    Return the exit code for the git `pre-commit` hook.
+    `path` is the Unix socket of the worker that does the check. Return exit code 1 if this task may not
+    change one of the files, and otherwise 0.
     """
     import json
 

@@ -1,4 +1,4 @@
-"""Handle an agent's JSON-RPC requests: MCP calls, store operations and checks of path locks."""
+"""Handle an agent's JSON-RPC requests, such as MCP tool calls and checks of files before a commit."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ log = logging.getLogger("tessera.mcp")
 
 
 class ToolRequests:
-    """Handles requests for one agent.
+    """Handles the JSON-RPC requests, such as MCP tool calls, that one agent sends to its worker.
 
     Attributes:
-        context: The lease on which requests act, or None while the agent has no task.
+        context: The handler context of the agent's current task, or None while it has no task.
     """
 
     def __init__(self) -> None:
@@ -103,7 +103,7 @@ class ToolRequests:
         try:
             return commit_check.refusal(context.store, lease.queue, lease.task_id, files)
         except TesseraError as error:
-            raise Fault(INTERNAL_ERROR, f"reading the locks from the store failed ({error.code})") from error
+            raise Fault(INTERNAL_ERROR, f"cannot read path locks from the store ({error.code})") from error
 
 
 @cache

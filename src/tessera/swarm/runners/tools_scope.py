@@ -79,7 +79,8 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
     held_tools.check(operation, request)
     if blockers.is_reserved(held_tools.question_in(operation, request)[0]):
         raise Forbidden(
-            "the question ends with wording that is reserved for Tessera's own problem reports",
+            "the question ends with the same text as Tessera's own reports of blocked tasks, so it would be"
+            " mistaken for one",
             next="Reword the end of the question.",
         )
     filled, allowed = _OPERATIONS[operation]
@@ -117,13 +118,17 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
         )
     for name in (RETURNED, SOURCE, ORIGIN):  # the lander acts on these outside the sandbox
         if isinstance(child.get("brief"), dict) and name in child["brief"]:
-            raise Forbidden(f"{place}.brief: {name} is reserved for the merge queue", next="Rename it.")
+            raise Forbidden(
+                f"{place}.brief: the field name {name} is reserved for the merge queue",
+                next="Rename the field.",
+            )
 
 
 def _visible_part(lease: models.Lease, response: Any) -> Any:
     """Remove other tasks' details from a store operation's `response` before an agent sees it.
 
-    Their notes, progress, questions and errors are cleared. Raise `NotFound` for another task's question.
+    In a list of tasks, the notes, progress, questions and errors of the other tasks are cleared. If the
+    response is a question that another task asked, raise `NotFound` instead.
     """
     if isinstance(response, models.Question) and response.task_id != lease.task_id:
         raise NotFound("the question does not exist")

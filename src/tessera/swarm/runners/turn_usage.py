@@ -76,7 +76,7 @@ class TurnUsage:
         self.limit: LimitSignal | None = None
 
     async def begin(self, session_id: str, session_usd: float) -> None:
-        """Start counting in a session that has cost `session_usd` so far."""
+        """Start tracking the usage of an agent session. `session_usd` is what it has already cost."""
         self.run.session, self._session_usd = session_id, session_usd
 
     async def observe(self, update: Any) -> Request | None:
@@ -138,9 +138,10 @@ class TurnUsage:
             self.run.cost_usd = (self.run.cost_usd or 0) + request.usd
 
     def _count_step(self) -> None:
-        """Add an estimate of the latest LLM request's tokens, based on the size of its context.
+        """Add an estimate for the latest LLM request to the running token total.
 
-        The exact count arrives only when the turn ends.
+        The estimate is the size of the request's context. The exact count arrives only when the agent has
+        finished responding.
         """
         self.run.usage = {"total_tokens": self.run.usage.get("total_tokens", 0) + self._step_tokens}
         self._step_tokens = 0

@@ -50,7 +50,7 @@ _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep",
 class LimitSignal(NamedTuple):
     """An agent program's structured report that it has reached a usage limit or rate limit.
 
-    Its reset time takes precedence over a time parsed from an error message.
+    If `resets_at` is set, the account is paused until then, regardless of any time in the error message.
     """
 
     resets_at: float | None = None  # in seconds since the Unix epoch
@@ -58,7 +58,7 @@ class LimitSignal(NamedTuple):
 
 
 def is_limit(answer: str) -> bool:
-    """Return True if an agent's final `answer` is really its program's usage limit error."""
+    """Return True if `answer` is a usage limit error instead of a real reply from the agent."""
     return len(answer) <= MESSAGE_CHARS_MAX and _PROGRAM_ERROR.match(answer) is not None
 
 

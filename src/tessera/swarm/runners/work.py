@@ -1,4 +1,4 @@
-"""The branch and commit that an agent produced, as stored in a task's output and read by others."""
+"""Describe an agent's branch and commit in a task's output, for the merge queue and dependent tasks."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ class Work(Struct, frozen=True, omit_defaults=True):
 
     @property
     def bases(self) -> list[str]:
-        """The starting commits of this work: its own `base`, plus the bases of any work merged into it."""
+        """The commits from which this branch, and any task branches merged into it, were started."""
         return [commit for commit in (self.base, *self.other_bases) if commit]
 
 
 class Cause(StrEnum):
-    """Who returned a branch to its agent for changes. Each cause has its own limit on retries."""
+    """Who asked an agent to change its branch before it can be merged. Each has its own retry limit."""
 
     MERGE_QUEUE = "merge-queue"
     PERSON = "person"
@@ -79,7 +79,7 @@ def output_of(store: Tessera, task: Outcome) -> Any:
 
 
 def stored_output(store: Tessera, task_id: str) -> Any:
-    """Return a task's output, or None if the task is not done."""
+    """Return a task's output from the store, or None if the task is not done."""
     return next((result.output for result in store.results(task_id) if result.ok), None)
 
 
@@ -94,7 +94,8 @@ def work_in(output: Any) -> Work | None:
 def split_brief(brief: Any) -> tuple[Any, Returned | None]:
     """Split `brief`, the task's input, into the user's original input and a `Returned` record.
 
-    The record describes a branch that was returned for changes. It is None for an ordinary task.
+    The record is present if the task is to fix a branch that a reviewer or the merge queue rejected. It is
+    None for an ordinary task.
     """
     try:
         returned = msgspec.convert(brief[RETURNED], Returned)
@@ -106,7 +107,8 @@ def split_brief(brief: Any) -> tuple[Any, Returned | None]:
 def title_of(title: str, brief: Any) -> str:
     """Return a task's title for display.
 
-    If the title was generated from a multi-line text in `brief` (the task's input), keep only the first line.
+    If the title was generated from a multi-line text in `brief` (the task's input), only the first line of
+    that text is shown.
     """
     return short_title(title, split_brief(brief)[0])
 
@@ -140,7 +142,7 @@ def shortened_answer(answer: str) -> str:
 
 
 def fitted(text: str, size: int) -> str:
-    """Return as much of the beginning of a text as fits in about `size` bytes of JSON."""
+    """Truncate `text` so that it takes at most about `size` bytes when encoded as JSON."""
     text = text[:size]
     while (excess := len(msgspec.json.encode(text)) - size - 2) > 0:
         text = text[: -max(1, excess // 6)]  # no character takes more than six bytes

@@ -32,7 +32,7 @@ _IGNORING_SIGNALS: Final = ("/bin/sh", "-c", 'trap "" HUP INT QUIT TERM; exec "$
 
 
 class Bubblewrap(Backend):
-    """Runs commands in Linux namespaces."""
+    """Sandboxes commands with bubblewrap (`bwrap`), which isolates them in Linux namespaces."""
 
     name = "bubblewrap"
 
@@ -93,9 +93,9 @@ class Bubblewrap(Backend):
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the path at which a sandboxed process sees its temporary directory, usually `/var/tmp`.
 
-        If the policy also exposes paths in `/var/tmp`, return the real path `policy.temporary`. Mounting the
-        temporary directory at `/var/tmp` would put their mount points in a writable directory, where a
-        command could replace them with symbolic links.
+        If the policy already uses `/var/tmp` or a path inside it, the directory keeps its real path,
+        `policy.temporary`. Otherwise that policy path would be mounted inside a writable directory, where a
+        command could replace it with a symbolic link.
         """
         is_taken = any(path.is_relative_to(TEMPORARY) for path in (*policy.paths, *policy.links))
         return policy.temporary if is_taken or policy.mode_of(TEMPORARY) is not Mode.HIDDEN else TEMPORARY

@@ -38,7 +38,10 @@ HINT: Final = (
 
 
 def remember(state: Path, settings: config.Sandbox) -> None:
-    """Save the user's sandbox `settings` in a repository's state directory, for `last_used`."""
+    """Save the sandbox `settings` in a repository's state directory, so that later runs can reuse them.
+
+    If the sandbox is disabled, the saved settings are deleted.
+    """
     if not settings.enabled:
         (state / SANDBOX_FILE).unlink(missing_ok=True)
     elif settings != last_used(state):

@@ -22,8 +22,8 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
 
     `visible` lists the paths that the sandbox may read. Each of them that is inside `real` gets a link.
 
-    If `private` already exists, do nothing. A sandboxed process may have planted symbolic links in it, which
-    would redirect writes to files outside the sandbox.
+    If `private` already exists, do nothing. Writing there is unsafe, because a sandboxed process may have
+    planted symbolic links that point outside the sandbox.
     """
     if private.exists():
         return
@@ -45,9 +45,9 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
 
 
 def add_links(private: Path, real: Path, visible: Iterable[Path]) -> None:
-    """Add links to an existing sandbox home directory `private`, for paths in the `real` home.
+    """Add links in the sandbox's home directory `private` that point into the user's `real` home.
 
-    `visible` lists the paths that the sandbox may read. A link is skipped if a file already has its name.
+    Each path in `visible` that is inside `real` gets a link. Existing files are never replaced.
     """
     for path in visible:
         if real in path.parents and path.exists():

@@ -102,7 +102,10 @@ class Landlock(Backend):
         return self._short_paths.temporary_directory(policy)
 
     def release(self, directory: Path) -> None:
-        """Remove the short path to the temporary directory of the worktree at `directory`."""
+        """Clean up after the last sandboxed command in the worktree at `directory`.
+
+        This removes the short alias that was created for the worktree's `TMPDIR`.
+        """
         self._short_paths.release(directory)
 
 

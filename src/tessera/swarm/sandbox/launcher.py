@@ -34,7 +34,7 @@ class SandboxLauncher(Launcher):
     """Starts sandboxed processes, which can use only their worktree, installed tools and granted paths.
 
     Attributes:
-        home: The home directory of the worktree's processes.
+        home: The private directory that the sandboxed processes see as `$HOME`.
     """
 
     def __init__(
@@ -63,8 +63,9 @@ class SandboxLauncher(Launcher):
     def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
         """Start a sandboxed process.
 
-        A sandboxed process could swap a file for a symbolic link while Tessera's unsandboxed git reads it. So
-        while the process runs, Tessera's git commands work on a private copy of the worktree.
+        While the process runs, it could trick Tessera's unsandboxed git commands by swapping a file for a
+        symbolic link. This therefore switches those commands to a private copy of the worktree until the
+        process exits.
         """
         process = super().start(argv, **options)
         self.worktree.mirror.use_during([strays.identity_of(process.pid)])
@@ -81,11 +82,13 @@ class SandboxLauncher(Launcher):
         return variables.inherited(env, requested) | {"HOME": str(self.home)}
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Return the processes that a command left running, without the sandbox's own helper processes.
+        """Return the background processes that a command left running, minus the sandbox's own helpers.
 
-        If only helpers are left, wait briefly for them to exit. While any process in `identities` is alive,
-        Tessera's git commands work on a private copy of the worktree, which is safe from tampering but
-        slower.
+        `identities` lists all of the remaining processes, as `PID:START` strings (process id and start time).
+        If only helpers remain, wait briefly for them to exit.
+
+        A running process could tamper with the worktree. So this also makes Tessera's git commands use a
+        private copy of the worktree until all of them have exited.
         """
         everyone = list(identities)
         self.worktree.mirror.use_during(everyone)
@@ -143,9 +146,9 @@ class SandboxLauncher(Launcher):
 
 
 def _is_backend(identity: str) -> bool:
-    """Return True if a process is one of the sandbox's helpers rather than an agent's process.
+    """Return True if a process is one of the sandbox's own helpers, or has already exited.
 
-    A process that has already exited also returns True, so that it is not counted as left running.
+    `identity` is `PID:START`: the process id and start time.
     """
     with suppress(psutil.Error):
         words = psutil.Process(int(identity.partition(":")[0])).cmdline()

@@ -1,11 +1,10 @@
-"""A network namespace that several sandboxed commands can join, and in which the worker can listen.
+"""Create the network namespace that cuts a worktree's sandboxed commands off from the network.
 
-A short-lived process creates the namespace and passes its file descriptors to the worker, so no helper
-process has to stay running. The namespace exists as long as the worker holds those descriptors or any command
-is running in it.
+The worker gets sockets inside the namespace, on which it serves an HTTP proxy to those commands.
 
-The short-lived process runs under bubblewrap. An unprivileged network namespace needs a user namespace, and
-some systems allow only bubblewrap to create those.
+A short-lived process creates the namespace and passes its file descriptors to the worker. The namespace
+exists as long as the worker holds those descriptors or any command is running in it. That process runs under
+bubblewrap, because some systems let only bubblewrap create namespaces without root.
 """
 
 from __future__ import annotations
@@ -64,8 +63,9 @@ class Namespace:
 def _receive_descriptors(prefix: Sequence[str], families: Sequence[int]) -> list[int]:
     """Create sockets inside a network namespace, and return a list of file descriptors.
 
-    The list has the user namespace, the network namespace, and then one socket for each of `families`.
-    `prefix` is the command that creates or joins the two namespaces.
+    The first two descriptors are needed to join the namespace later: the user namespace that owns it, then
+    the network namespace itself. One socket for each of `families` follows. `prefix` is the command that
+    creates or joins the namespaces.
     """
     argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d}" for each in families)]
     ours, theirs = socket.socketpair()

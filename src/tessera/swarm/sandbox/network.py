@@ -128,7 +128,7 @@ class _Network:
         if PROXY in allowed.loopback:
             raise OSError(
                 f"cannot forward {PROXY} into the sandbox: the sandbox's HTTP proxy uses that port."
-                " Run that service on another port, and update its entry in `network` under [sandbox]"
+                " Run your own server on another port, and update its entry in `network` under [sandbox]"
             )
         missing = {PROXY, *allowed.loopback} - self._listening
         if wanted := [each for each in missing if _family(each) == socket.AF_INET or _has_ipv6()]:
@@ -179,7 +179,8 @@ def _listen(listener: socket.socket, endpoint: Endpoint) -> bool:
         if error.errno != errno.EADDRNOTAVAIL or listener.family != socket.AF_INET6:
             raise OSError(
                 f"cannot forward {endpoint} into the sandbox ({error.strerror}):"
-                " if the setup command starts a server on that port, move that server to another port"
+                " a server in the sandbox, such as one that the setup command starts, may be using that port."
+                " If so, move that server to another port"
             ) from None
         listener.close()
         return False

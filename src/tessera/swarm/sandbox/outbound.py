@@ -1,7 +1,7 @@
 """Connect to an allowed destination on behalf of a sandbox, directly or through the user's own proxy.
 
-A name is resolved once, and the connection goes to an address that was checked, so a DNS record that changes
-in between cannot redirect it.
+To prevent DNS rebinding, each host name is resolved only once. Its IP addresses are checked, and the
+connection is made to one of those addresses.
 """
 
 from __future__ import annotations
@@ -36,8 +36,7 @@ class Blocked(Exception):
     def __init__(self, target: Endpoint, internal: Address | None = None) -> None:
         """Create the error for a blocked connection to `target`.
 
-        Pass `internal` if the host name is allowed but was blocked because it resolved to this private IP
-        address.
+        If the host name is allowed but resolves to a private IP address, pass that address as `internal`.
         """
         cause, entry = "", target.host
         if internal is not None:
@@ -152,7 +151,11 @@ def _is_public(address: Address) -> bool:
 
 
 def _alternate_families(addresses: Sequence[Address]) -> list[Address]:
-    """Interleave IPv4 and IPv6 addresses, so that a family without a route delays a connection only once."""
+    """Reorder `addresses` to alternate between IPv4 and IPv6.
+
+    They are tried in order. If IPv6 is broken, for example, an IPv4 address is then tried after one timeout
+    at most.
+    """
     preferred = [address for address in addresses if address.version == addresses[0].version]
     others = [address for address in addresses if address.version != addresses[0].version]
     return [each for pair in itertools.zip_longest(preferred, others) for each in pair if each is not None]

@@ -14,7 +14,7 @@ LINKS_MAX: Final = 40  # in one path, as in Linux
 
 
 class Mode(Enum):
-    """What a process may do with a file, or with everything in a directory."""
+    """A sandboxed process's access to a file or directory tree: hidden, read-only or writable."""
 
     HIDDEN = "hidden"
     READ = "read"
@@ -60,14 +60,14 @@ class Policy:
         return [path for path, given in self.paths.items() if given is mode]
 
     def mode_of(self, path: Path) -> Mode:
-        """Return whether `path` is hidden, readable or writable. It must contain no symbolic links."""
+        """Return whether `path` is hidden, readable or writable. `path` must contain no symbolic links."""
         return _mode_of(path, self.paths)
 
     def grants(self) -> Iterator[tuple[Path, Mode]]:
         """Yield the policy as allow rules only, for backends such as Landlock that have no deny rules.
 
-        An allow rule covers a whole directory tree. So a directory that contains a more restricted path is
-        split into one rule for each of its current entries, skipping symbolic links.
+        An allow rule covers a whole directory tree, so exceptions need a workaround. To allow `/a` but hide
+        `/a/secret`, this yields a rule for every other entry of `/a`, except symbolic links.
         """
         inside: dict[Path, set[Mode]] = {}  # the modes of the rules below each directory
         for path, mode in self.paths.items():
@@ -93,7 +93,10 @@ class Policy:
 
 
 def resolve(rules: Iterable[tuple[Path, Mode]]) -> tuple[dict[Path, Mode], dict[Path, str]]:
-    """Convert `(path, mode)` rules to the `paths` and `links` of a `Policy`.
+    """Resolve the symbolic links in a sandbox's `(path, mode)` access rules.
+
+    Return two dicts: the mode of each real path, and the target of each link that must be recreated in the
+    sandbox.
 
     If two rules name the same path, the last wins. A rule is dropped if:
 
@@ -121,7 +124,7 @@ def _mode_of(path: Path, paths: Mapping[Path, Mode]) -> Mode:
 
 
 def trace(path: Path) -> tuple[Path, dict[Path, str]]:
-    """Resolve an absolute path, and also return the symbolic links on the way with their targets."""
+    """Resolve an absolute `path`. Return the real path, and a dict of each link followed and its target."""
     real, rest, links = "/", list(path.parts[1:]), {}
     followed = 0
     while rest and followed <= LINKS_MAX:

@@ -53,17 +53,20 @@ class _Peer:
         self.http = h11.Connection(role, HEAD_BYTES_MAX)
 
     async def receive(self) -> object:
-        """Return the next event. Raise `h11.RemoteProtocolError` for invalid or truncated input."""
+        """Read the next part of an HTTP message, such as its headers or a body chunk, as an h11 event.
+
+        Raise `h11.RemoteProtocolError` for invalid or truncated input.
+        """
         while (event := self.http.next_event()) is h11.NEED_DATA:
             self.http.receive_data(await self.streams[0].read(CHUNK_BYTES))
         return event
 
     async def send(self, *events: h11.Event) -> None:
-        """Send the events together."""
+        """Encode parts of an HTTP message (h11 `events`), and send them in a single write."""
         await send(self.streams[1], b"".join(self.http.send(event) or b"" for event in events))
 
     async def copy_body(self, to: _Peer) -> None:
-        """Stream the body of the current message to another peer, without its trailers."""
+        """Stream the body of the current HTTP message to the peer `to`. Trailer headers are dropped."""
         while isinstance(event := await self.receive(), h11.Data):
             await to.send(event)
         await to.send(h11.EndOfMessage())
@@ -228,7 +231,10 @@ async def _forward(client: _Peer, server: _Peer, request: h11.Request) -> None:
 
 
 async def _final_response(server: _Peer, client: _Peer | None = None) -> h11.Response:
-    """Return the head of a server's response. Pass `100 Continue` on to a client that waits for it."""
+    """Read a server's final status line and headers, skipping any 1xx responses.
+
+    If `client` is waiting for `100 Continue`, that response is forwarded to it.
+    """
     while isinstance(event := await server.receive(), h11.InformationalResponse):
         if client is not None and client.http.they_are_waiting_for_100_continue:
             await client.send(h11.InformationalResponse(status_code=event.status_code, headers=[]))
@@ -253,7 +259,10 @@ async def _reject(client: _Peer, rejection: _Rejected) -> None:
 
 
 async def _linger(streams: Streams) -> None:
-    """Wait for the client to close, because closing with unread input could discard the response."""
+    """Wait for the client to close the connection, discarding anything that it still sends.
+
+    Closing a socket with unread input resets the connection, which could make the client lose the response.
+    """
     reader, writer = streams
     writer.write_eof()
     async with asyncio.timeout(HEAD_SECONDS):

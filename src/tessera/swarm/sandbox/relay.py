@@ -93,7 +93,7 @@ async def splice(first: Streams, second: Streams) -> None:
 
 
 async def send(writer: asyncio.StreamWriter, data: bytes) -> None:
-    """Write data, and wait until the kernel has all of it, so that closing the connection loses nothing."""
+    """Write `data` and wait until it is flushed, so that closing the connection loses nothing."""
     writer.transport.set_write_buffer_limits(0 if writer.can_write_eof() else None)  # TLS needs a buffer
     writer.write(data)
     await writer.drain()

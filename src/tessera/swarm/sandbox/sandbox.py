@@ -66,7 +66,7 @@ class Sandbox:
         raise SandboxUnavailable(problems)
 
     def hide(self, paths: Iterable[Path]) -> None:
-        """Keep files such as the store out of every sandbox, even if their directory is readable."""
+        """Hide `paths`, such as the store's files, from sandboxed processes, even in a readable directory."""
         self.secrets += [path.absolute() for path in paths]
 
     def describe(self) -> list[str]:

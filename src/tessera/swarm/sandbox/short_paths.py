@@ -26,9 +26,9 @@ class ShortPaths:
         self._lock = threading.Lock()
 
     def holder(self, policy: Policy) -> Path:
-        """Return a short-named directory that links to the temporary directory of `policy`'s worktree.
+        """Return a directory with a short path that holds the symbolic link for a sandbox's `TMPDIR`.
 
-        The directory and its symbolic link are created on first use.
+        Each worktree has its own. The directory and the link are created on first use.
         """
         with self._lock:
             if (holder := self._holders.get(policy.directory)) is None:

@@ -79,7 +79,11 @@ def _find(named: tuple[Path, ...], home: Path) -> list[Path]:
 
 
 def of_program(program: Path, home: Path) -> list[Path]:
-    """Return the paths that an executable file needs: itself, and the installation that it belongs to."""
+    """Return the paths that a sandbox must be able to read in order to run the executable `program`.
+
+    These are the file itself and its installation directory, if any, such as `/opt/node` for
+    `/opt/node/bin/node`.
+    """
     directory = program.resolve().parent
     installation = _installation(directory, home)
     return [program] if installation == directory else [program, installation]

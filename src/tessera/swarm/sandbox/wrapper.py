@@ -49,10 +49,10 @@ class Wrapper(Backend):
         return found and os.path.abspath(found)
 
     def problem(self) -> str | None:
-        """Return why the `wrapper` setting cannot be used, or None if it can.
+        """Return why the user's sandbox command (the `wrapper` setting) cannot be used, or None if it can.
 
-        The wrapper's program must exist, and `backend` and `network` must not be set, because they would be
-        ignored.
+        Its executable must exist. It also cannot be combined with the `backend` or `network` setting of
+        `[sandbox]`.
         """
         if self.settings.backend != "auto":
             return "it replaces the backend: remove either `wrapper` or `backend`"
@@ -77,7 +77,7 @@ class Wrapper(Backend):
         return Command([*_OUTSIDE, *wrapper, "/usr/bin/env", *unset, *_INSIDE, *argv], outer)
 
     def describe(self) -> list[str]:
-        """Return a sentence that tells the user that isolation depends on their wrapper command."""
+        """Return a one-item list with a notice for the user: isolation is up to their `wrapper` command."""
         program = self.settings.wrapper[0]
         return [
             f"Tessera only filters the environment. Files, processes and the network are up to {program}."
@@ -91,7 +91,10 @@ class Wrapper(Backend):
         return self._short_paths.temporary_directory(policy)
 
     def release(self, directory: Path) -> None:
-        """Remove the short path to the temporary directory of the worktree at `directory`."""
+        """Clean up after the last sandboxed command in the worktree at `directory`.
+
+        This removes the short alias that was created for the worktree's `TMPDIR`.
+        """
         self._short_paths.release(directory)
 
 

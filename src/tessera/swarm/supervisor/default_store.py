@@ -20,10 +20,10 @@ NAME: Final = "tessera.db"
 
 
 def find(checkout: Checkout, location: str) -> str:
-    """Return where the store at `location` really is, without changing any files.
+    """Return the store's location, recovering it if the `tessera.db` link was deleted. Change no files.
 
-    The default store, `tessera.db`, is a symbolic link to a file in the git directory. If `location` is that
-    link and it has been deleted, return the file. Otherwise return `location`.
+    The default store is a file in the git directory, and `tessera.db` is a symbolic link to that file. If
+    `location` names the link and the link is missing, return the file's path. Otherwise return `location`.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     is_link = "://" not in location and Path(location).parent.resolve() / Path(location).name == link

@@ -60,10 +60,9 @@ class Drain:
     def is_stuck(self) -> bool:
         """Return True if every remaining task is blocked or depends on a blocked task.
 
-        If failed dependencies block everything, return True immediately.
-
-        A task that is blocked by something fixable, such as a failing setup command, keeps being retried. It
-        counts as stuck once it has been retried in this run and at least 20 seconds have passed.
+        Some blockers are temporary, such as a failing setup command that the user may fix. A task with such a
+        blocker counts only after it has been retried in this run and 20 seconds have passed. There is no such
+        grace period if all tasks are blocked by failed dependencies.
         """
         now_us = self._runtime.elapsed_us()
         if now_us < self._poll_at_us:
@@ -88,10 +87,10 @@ class Drain:
         return blocked <= self._still_blocked and not self._waits_for_other_queues()
 
     def _only_blocked(self) -> set[str]:
-        """Return the ids of the blocked tasks, or an empty set if the swarm can still make progress.
+        """Return the ids of the blocked tasks, but only if there is nothing else to wait for.
 
-        A task is blocked by, for example, a failing setup command. Progress is possible if any other task can
-        run or is waiting for a person's answer.
+        A task is blocked by, for example, a failing setup command. Return an empty set if any other task can
+        run, or will run once a person answers its question.
         """
         blocked = {
             question.task_id

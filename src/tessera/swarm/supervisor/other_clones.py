@@ -1,7 +1,7 @@
-"""Detect swarms in other clones that work on the same queues.
+"""Detect swarms in other clones of the repository that work on the same queues.
 
-Without `push` under `[landing]`, a branch exists only in the clone that created it. If two such clones shared
-a queue, each would merge only the tasks that it ran, and neither would have all of the work.
+Clones exchange their branches only if `push` is set under `[landing]` in `swarm.toml`. Otherwise each clone
+would merge only the tasks that it ran, and none would have all of the work.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from tessera.swarm.supervisor import parts
 
 
 def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str]:
-    """Return the other clones that are running a task from `queues`, as `HOST:CHECKOUT` strings."""
+    """Return the git clones other than `root` that are running a task from `queues`, as `HOST:PATH`."""
     names, now = {*queues, *map(landing_tasks.queue_for, queues)}, store.counts().as_of
     busy = (
         worker.worker
@@ -27,7 +27,10 @@ def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str
 
 
 def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) -> set[str]:
-    """Return the other clones that claimed or finished a task after `since`, as `HOST:CHECKOUT` strings."""
+    """Return the git clones other than `root` that claimed or finished a task after `since`.
+
+    Each clone is given as `HOST:PATH`.
+    """
     recent = (
         task.worker
         for queue in queues
@@ -38,7 +41,11 @@ def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) 
 
 
 def explanation(locations: Iterable[str]) -> str:
-    """Build a warning that other clones (`locations`) use the same queues without a shared remote."""
+    """Build a warning that other clones of this repository are taking tasks from the same queues.
+
+    Without a shared remote, each clone would end up with only part of the work. `locations` names the other
+    clones.
+    """
     return (
         f"another clone ({', '.join(sorted(locations))}) is working on the same queues. Without a remote,"
         f' each clone would get only a part of the work. Set push = "origin" under [landing] in the {FILE} of'

@@ -86,8 +86,8 @@ def web_ui(swarm: Swarm, env: Mapping[str, str]) -> list[str]:
 def needs_wake_service(swarm: Swarm, root: Path, env: Mapping[str, str], runtime: Runtime) -> bool:
     """Return True if this swarm should start the wake service, which sends prompts to idle agents.
 
-    It is needed if the swarm has interactive agents, no wake service is running yet, and the repository is
-    registered with gita (a multi-repository tool whose registry the wake service uses).
+    It should if it has interactive agents, no wake service is running yet, and the service would know this
+    repository. The service gets its list of repositories from gita, a multi-repository tool.
     """
     registry = gita_registry.Registry(gita_registry.registry_path(env), runtime)
     if any(block.live for block in swarm.agents) and registry.name_of(root) is not None:
@@ -108,7 +108,10 @@ def is_free(port: int) -> bool:
 
 
 def location_of(worker: str) -> str | None:
-    """Return the `HOST:CHECKOUT` in a worker's name, or None if `tessera up` did not name the worker."""
+    """Return the `HOST:PATH` part of a worker name such as `claude-1@laptop:/src/app`, or None.
+
+    `tessera up` gives its workers names of this form.
+    """
     location = worker.partition("@")[2]
     return location if ":/" in location else None
 
@@ -137,7 +140,7 @@ def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
 
 
 def _worker_name(name: str, root: Path) -> str:
-    """Qualify a name with the machine and the checkout, so that no two swarms share a worker name."""
+    """Append the host name and checkout path to `name`, so that no two swarms share a worker name."""
     full = f"{name}@{platform.node()}:{root}"
     if len(full) <= WORKER_CHARS_MAX:
         return full

@@ -65,7 +65,10 @@ class Preflight:
         return not signals.any_arrived()
 
     def _fetch(self) -> str:
-        """Create the target branch if necessary, and return the commit from which tasks will start."""
+        """Fetch the branch that tasks are merged into, and return the commit from which they will start.
+
+        The branch is created if it does not exist. Without a remote, nothing is fetched.
+        """
         repository, target, remote = self._repository, self._repository.target, self._repository.remote
         tip = None
         if remote is not None:
@@ -186,8 +189,8 @@ class Preflight:
         if failure.in_setup:
             raise InvalidRequest(
                 f"no agent was started, because {failure.output}\nFix `setup` under [workspace] in {FILE}."
-                f" The command runs in a fresh worktree of {target}, which has only committed files and the"
-                " files that the `copy` setting selects"
+                f" The command runs in a fresh worktree of {target}, without your uncommitted or ignored"
+                " files. To include ignored files, list them in the `copy` setting"
             )
         shortened = replace(failure, output=last_lines(failure.output, OUTPUT_CHARS_MAX))
         text = "\n".join(filter(None, (shortened.describe(target), self._likely_cause(failure))))
@@ -202,7 +205,10 @@ class Preflight:
         )
 
     def _likely_cause(self, failure: CheckFailure) -> str | None:
-        """Return advice if the check seems to fail because of the settings, and not because of the code."""
+        """Return advice if the user's `check` command seems to fail because of how it is run, or else None.
+
+        Examples are a timeout that is too short and dependencies that are missing from a fresh worktree.
+        """
         if failure.code is None:
             return f"If the check needs more time, raise timeout_seconds under [landing] in {FILE}."
         if failure.cannot_run or _MISSING_DEPENDENCY.search(failure.output):

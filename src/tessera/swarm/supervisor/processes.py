@@ -91,7 +91,7 @@ class Part:
         return True
 
     def finish(self) -> None:
-        """Let a worker exit when its running tasks are done, and do not restart it."""
+        """Tell the worker to exit when its running tasks are done. It will not be restarted."""
         if self._process is not None:
             self._process.signal(FINISH, group=False)
         self._is_finishing = True
@@ -209,9 +209,9 @@ def was_killed(path: Path) -> bool:
 
 
 def end(path: Path, number: signal.Signals) -> bool:
-    """Send a signal to the swarm that holds the lock file `path`, and wait for it to exit.
+    """Send a signal to the `tessera up` process that holds the lock file `path`, and wait for it to exit.
 
-    Return False if no swarm is running.
+    Return False if no process holds the lock.
     """
     try:
         file = path.open("r")

@@ -65,7 +65,7 @@ class TaskProgress:
         return watched
 
     def settled(self, report: Report) -> None:
-        """Print the outcome of an attempt."""
+        """Print a line that says whether an attempt at a task finished, failed or lost its lease."""
         lease = report.lease
         title = self._titles.pop(lease.task_id, None)
         if title is None and report.word in (reports.FAILED, reports.LOST):
@@ -103,7 +103,8 @@ class TaskProgress:
 class OpenQuestions:
     """Prints the questions that agents ask without pausing their work.
 
-    These questions do not end a lease, so no worker prints them and the store must be polled.
+    A worker prints a question only if its task stops to wait for the answer. This class polls the store for
+    the other questions.
     """
 
     def __init__(self, store: Tessera, queues: Sequence[str], say: Callable[[str], object]) -> None:
@@ -169,7 +170,10 @@ def _failure(report: Report) -> str:
 
 
 def _occasion(lease: Lease, *, is_agent: bool, has_run: bool) -> str:
-    """Return a suffix such as ` (retry 2)` that says why a task is starting again, or else ""."""
+    """Return a suffix such as ` (retry 2)` that says why a task is starting again.
+
+    The suffix is empty for a task's first start.
+    """
     if lease.failures:
         return f" (retry {lease.failures})"
     if has_run:

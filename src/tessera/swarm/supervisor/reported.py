@@ -1,7 +1,6 @@
-"""Load the user's tasks for the summary that is printed when a swarm stops.
+"""Load tasks with their pull request and issue details, for the summary that `tessera up` prints last.
 
-This extends the results of `task_status` with pull request and issue details. It is a separate module because
-the details cost extra queries per task, and `task_status` is polled frequently.
+These details cost extra queries per task, so the frequently polled `task_status` module leaves them out.
 """
 
 from __future__ import annotations
@@ -27,8 +26,8 @@ _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     """Return the user's tasks in a queue, each with its open pull request, if any.
 
-    A task that was created from an issue and ended without merging can get a different status: `CANCELLED` if
-    the issue was closed or unassigned, or `REPLACED` if the issue also has a newer task.
+    A task that failed or was cancelled is reported as `CANCELLED` if its issue was closed or unassigned, or
+    as `REPLACED` if that issue also has a newer task.
     """
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, map(_issue_and_generation, tasks))))

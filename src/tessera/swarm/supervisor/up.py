@@ -58,8 +58,8 @@ class RunningSwarm:
 
         `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`.
 
-        Raise `InvalidRequest` if another clone is working on the same queues with no shared remote (`push`
-        under `[landing]`). Each clone would then get only part of the work.
+        Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` configures no
+        remote to push to. Each clone would then get only part of the work.
         """
         landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
         self._repository = repository
@@ -181,10 +181,10 @@ class RunningSwarm:
         return False
 
     def _has_polled(self) -> bool:
-        """Return True if `--drain` may stop, as far as polling the forge (such as GitHub) is concerned.
+        """Return True if the latest check of the forge (such as GitHub) for new work is up to date.
 
-        A poll can create new tasks, so `--drain` waits for a poll that has seen the tasks' latest state. It
-        does not wait if there is no forge, or if polling keeps failing.
+        `--drain` waits for this before it exits, because a check can create tasks. Also return True if there
+        is no forge to check, or if checking keeps failing.
         """
         queues = self._swarm.queues
         if not self._polls:

@@ -25,7 +25,7 @@ _FENCED: Final = re.compile(r"(`{3,})\w*\n(.*)\n\1\s*", re.DOTALL)
 
 @dataclass
 class _Call:
-    """A tool call that has not ended."""
+    """The state of an agent's tool call while it is still running."""
 
     known: ToolCall = field(default_factory=ToolCall)
     is_recorded: bool = False

@@ -23,8 +23,7 @@ log = logger("tessera.worker")
 class Outbox:
     """Sends transcript entries to the store in order, without duplicates.
 
-    If too many entries are waiting, those in the middle are dropped. The store also keeps only the beginning
-    and the end of a long transcript.
+    If too many unsent entries pile up, the first and the latest are kept and those in between are dropped.
     """
 
     def __init__(self, append: Append) -> None:

@@ -59,7 +59,7 @@ class Recorder:
             stream.write(text)
 
     def add_exit(self, code: int | None, label: str = "", text: str = "") -> None:
-        """Record how a command or a tool call ended. `text` defaults to a description of the code."""
+        """Record how a command or a tool call ended. `text` defaults to a phrase such as "exit code 1"."""
         if not text:
             text = f"killed by signal {-code}" if code and code < 0 else f"exit code {code}"
         text = self._label(text)

@@ -1,8 +1,8 @@
 """Redact secrets from text that arrives in chunks, and truncate long text in the middle.
 
-A secret could be split between two chunks, so an incomplete line is held back until the rest arrives.
-Truncation could also cut a secret in two, so the search for secrets extends a little into the part that is
-dropped.
+A secret is recognized only when it is whole. An incomplete line is therefore held back until the rest
+arrives. When text is truncated, a margin beyond each cut is searched too, to catch a secret that spans the
+cut.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ class Piece(NamedTuple):
 
 
 class TextBuffer:
-    """Buffers text for redaction. If too much is written between calls of `take`, the middle is dropped."""
+    """Collects chunks of text and redacts their secrets, even a secret that is split between chunks.
+
+    If too much is written between calls of `take`, the middle is dropped.
+    """
 
     def __init__(self, redactor: Redactor) -> None:
         self._redactor = redactor
@@ -37,7 +40,7 @@ class TextBuffer:
         self._text = ""
 
     def write(self, text: str) -> None:
-        """Add text."""
+        """Append `text` to the buffer."""
         self._text += text
         if len(self._text) > 2 * WINDOW_CHARS:
             self._text, tail = self._text[:-WINDOW_CHARS], self._text[-WINDOW_CHARS:]
@@ -88,7 +91,7 @@ class FileReader:
         self._decoder = getincrementaldecoder("utf-8")(errors="replace")
 
     def read_into(self, buffer: TextBuffer) -> None:
-        """Copy the text appended since the last call to `buffer`. If there is a lot, skip its middle."""
+        """Write the file's new text into `buffer`. If there is a lot of new text, skip its middle."""
         size = os.fstat(self._descriptor).st_size
         self._offset = min(self._offset, size)  # `> /dev/stdout` truncates the file
         if size - self._offset > 2 * WINDOW_CHARS:
@@ -118,10 +121,10 @@ def _plain(text: str) -> str:
 
 
 def _unread(raw: str, plain: str, start: int) -> str:
-    """Return the text to keep in the buffer for the next call of `take`.
+    """Return `plain[start:]`, the text that must stay buffered until more arrives.
 
-    `raw` is the text as written, and `plain` has its escape sequences removed. The result is `plain[start:]`.
-    If `raw` ends in the middle of an escape sequence, that fragment is kept too.
+    `raw` is the text as written, and `plain` is that text without terminal escape sequences. If `raw` ends in
+    the middle of an escape sequence, that fragment is appended to the result.
     """
     _, escape, rest = raw[-100:].rpartition("\x1b")
     is_incomplete = escape and not strip_escapes(f"{escape}{rest}m").endswith("m")

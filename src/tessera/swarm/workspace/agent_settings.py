@@ -49,8 +49,8 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
 def copy(repository: Repository, worktree: Worktree) -> None:
     """Copy the user's untracked Claude Code settings into a worktree, and keep them out of commits.
 
-    `CLAUDE.md` and `.mcp.json` are written to Tessera's state directory instead. Claude Code searches parent
-    directories for these files, and all worktrees are inside the state directory.
+    Claude Code also looks for `CLAUDE.md` and `.mcp.json` in parent directories. Those two files are
+    therefore written only once, to a directory above all of the worktrees.
     """
     checkout, state = repository.checkout, repository.clone.state
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
@@ -92,9 +92,9 @@ def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
 def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any]:
     """Return the content for a worktree's `.claude/settings.local.json`.
 
-    The content is the same file from the user's checkout, plus the MCP server approvals in `~/.claude.json`.
-    If the user has accepted Claude Code's trust dialog for the checkout, the permissions from
-    `.claude/settings.json` are added too.
+    It starts as a copy of the user's own `settings.local.json`, plus the MCP server approvals in
+    `~/.claude.json`. If the user has accepted Claude Code's trust dialog for the checkout, the permissions
+    from `.claude/settings.json` are added too.
     """
     settings = _read_json(_main_checkout(checkout) / _LOCAL_SETTINGS)
     project = _claude_project(checkout)
@@ -112,10 +112,10 @@ def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any
 
 
 def _instructions(root: Path, state: Path, tracked: set[str]) -> Iterator[bytes]:
-    """Yield the content of the `CLAUDE.md` files that a worktree would otherwise miss.
+    """Yield the text of each `CLAUDE.md` that applies in the user's checkout but not in a worktree.
 
-    Files in the parent directories of the checkout `root` come first, from the top down. Untracked files in
-    `root` itself come last.
+    These are the files in the parent directories of the checkout `root`, from the top down, followed by the
+    untracked files in `root` itself.
     """
     for directory in (*reversed(root.parents), root):
         if state.is_relative_to(directory) or directory == Path.home():

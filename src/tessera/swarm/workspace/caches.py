@@ -20,7 +20,7 @@ def environment(state: Path, names: Iterable[str]) -> dict[str, str]:
 
 
 def directories(state: Path, names: Iterable[str]) -> list[Path]:
-    """Return the directory of each cache."""
+    """Return the paths of the shared build caches in `names`, under the state directory `state`."""
     return [_path(state, name) for name in names]
 
 

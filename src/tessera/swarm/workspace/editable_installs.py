@@ -1,4 +1,4 @@
-"""Make Python import a project from a worktree although it is installed with `pip install -e`.
+"""Make Python import a project's code from a worktree instead of from its `pip install -e` location.
 
 An editable install points at the user's checkout. Tests in a worktree would import the checkout's code, so
 they would pass even if the branch were broken. To prevent that, the worktree's source directories are put
@@ -22,9 +22,10 @@ _TOP_LEVEL: Final = re.compile(r"'\w+': '([^']+)'")
 
 
 def environment(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dict[str, str]:
-    """Return the variables that redirect imports from the checkout at `root` to a worktree.
+    """Return a `PYTHONPATH` that makes Python import the project from `worktree` instead of from `root`.
 
-    This covers the Python on the `PATH` of `env`, and the virtual environments in the checkout.
+    Editable installs are looked for in `root`'s `.venv` and `venv`, and in the `python3` on `env["PATH"]`.
+    The result is `{}` if there are none.
     """
     prefixes = [root / name for name in _USUAL_ENVIRONMENTS]
     if python := shutil.which("python3", path=env.get("PATH")):

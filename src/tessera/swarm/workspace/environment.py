@@ -30,10 +30,9 @@ _REFERENCE: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(?::-([^
 def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
     """Return this process's environment, adjusted for a worktree of the checkout at `root`.
 
-    If `has_setup` is True, the worktree installs its own dependencies. The user's virtual environment is then
-    deactivated, and variables such as `PATH` are redirected from the checkout to the worktree.
-
-    Without a setup command, the worktree uses the tools that are installed in the checkout.
+    Pass `has_setup=True` if a setup command (such as `uv sync`) installs dependencies in each worktree. The
+    user's virtual environment is then deactivated, and variables such as `PATH` are redirected to the
+    worktree. Otherwise the worktree uses the tools that are installed in `root`.
     """
     env = {name: value for name, value in os.environ.items() if not _GIT_LOCATIONS.fullmatch(name)}
     if has_setup:
@@ -71,7 +70,7 @@ def _deactivate_python(env: dict[str, str], root: Path) -> None:
 
 
 def _redirected(paths: str, root: Path, worktree: Path) -> str:
-    """Replace each absolute path inside the checkout with the corresponding path in the worktree."""
+    """Rewrite a `PATH`-style list so that its entries under `root` point into `worktree` instead."""
 
     def redirect(entry: str) -> str:
         if os.path.isabs(entry):

@@ -31,10 +31,10 @@ _NEVER_COPIED: Final = frozenset({".git", CONTROL_DIRECTORY})
 
 
 def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> None:
-    """Copy the files that `.worktreeinclude` and `patterns` select, and make the worktree ignore them.
+    """Copy selected git-ignored files, such as `.env`, from the user's `checkout` to `worktree`.
 
-    Files that git tracks in the worktree are never overwritten. A previously copied file is overwritten only
-    if the original is newer.
+    `.worktreeinclude` and `patterns` select the files, which stay ignored in the worktree. Files that git
+    tracks there are never overwritten. An earlier copy is overwritten only if the original is newer.
     """
     file = checkout.root / FILE
     lines = os.fsdecode(file.read_bytes()).removeprefix("\ufeff").splitlines() if file.is_file() else []

@@ -48,7 +48,7 @@ class Command(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """How a command ended."""
+    """A finished command's exit code and the end of its output."""
 
     code: int  # the negated signal number if a signal ended the command
     output: str  # the end of stdout and stderr
@@ -198,10 +198,10 @@ class Launcher:
         return dict(env)
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Filter the processes (`PID:START` strings) that a setup command left running in the background.
+        """Return which of a setup command's leftover processes to track as servers. By default, all of them.
 
-        The result is tracked as the worktree's servers. Subclasses override this to drop their own helper
-        processes.
+        Each process is a `PID:START` string (process id and start time). Subclasses override this to leave
+        out their own helper processes.
         """
         return tuple(identities)
 
@@ -224,8 +224,8 @@ def _wait(process: ChildProcess, timeout: float, should_stop: Callable[[], bool]
 def _reap_after_group(process: ChildProcess) -> None:
     """Wait until the process group of `process` is empty, then reap `process`.
 
-    If Tessera exits, it kills the process group of each child that it has not reaped. Delaying the reaping
-    therefore ensures that background processes do not outlive Tessera.
+    While `process` is unreaped, Tessera still tracks its group and kills that group on exit. Reaping it
+    sooner would let its background processes outlive Tessera.
     """
     while members := strays.in_group(process.pid):
         while any(map(strays.is_alive, members)):

@@ -69,9 +69,9 @@ def _read(file: Path) -> range:
 
 
 def _leased(directory: Path) -> set[int]:
-    """Return all reserved ports, by reading the links to lease files in `directory`.
+    """Return the TCP ports that are reserved for any worktree.
 
-    Stale links are deleted.
+    `directory` has a symbolic link to each worktree's reservation file. Stale links are deleted.
     """
     ports: set[int] = set()
     for link in directory.iterdir():
@@ -83,10 +83,10 @@ def _leased(directory: Path) -> set[int]:
 
 
 def _free_block(count: int, leased: set[int], seed: int) -> range:
-    """Return a block of ports that are neither leased nor in use.
+    """Return `count` consecutive TCP ports that are neither reserved (`leased`) nor in use.
 
-    Other users' leases are not visible, so `seed` varies where the search starts. That makes it unlikely that
-    two users pick the same block.
+    Other users' reservations are not visible, so `seed` varies where the search starts. That makes it
+    unlikely that two users pick the same ports.
     """
     usable = _usable_ports()
     starts = range(usable.start, usable.stop - count + 1, count)

@@ -49,9 +49,8 @@ def marks(worktree: Path | str) -> dict[str, str]:
 def in_scope(worktree: Path, scope: str) -> list[str]:
     """Return a worktree's processes whose `TESSERA_WORKTREE_SCOPE` variable equals `scope`.
 
-    Each run of a command gets a unique scope. The setup command gets the scope `SERVERS`, because it may
-    leave background processes such as a database. Each process is returned as `PID:START` (id and start
-    time).
+    The variable identifies the command that started a process: `SERVERS` for the setup command, or a unique
+    id for a run of another command. Each process is returned as `PID:START` (id and start time).
     """
     return _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) == scope)
 
@@ -143,9 +142,9 @@ def _environments() -> Iterator[tuple[int, Mapping[str, str]]]:
 
 
 def _may_be_marked(pid: int) -> bool:
-    """Return False if a process's environment definitely lacks the variable `TESSERA_WORKTREE`.
+    """Return True if a process might have the environment variable `TESSERA_WORKTREE`.
 
-    This is a quick filter, much faster than reading the environment with psutil.
+    This is a quick pre-check, much faster than reading the environment with psutil.
     """
     if not psutil.LINUX:
         return True

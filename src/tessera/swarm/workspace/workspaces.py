@@ -39,7 +39,7 @@ class SetupFailed(Exception):
 
 
 class _Preparation(msgspec.Struct, frozen=True):
-    """The saved state of a worktree's setup, used to decide whether to repeat it or run teardown."""
+    """The saved state of a worktree's setup. It shows whether setup is still valid and needs a teardown."""
 
     owner: str  # the identity of the process that ran setup
     env: dict[str, str]
@@ -74,10 +74,10 @@ class Workspaces:
         sandbox: config.Sandbox | None,
         say: Callable[[str], object],
     ) -> Workspaces:
-        """Return a `Workspaces` whose commands run with the given `sandbox` settings.
+        """Return a `Workspaces` whose commands run in the sandbox that `sandbox` configures.
 
-        If `sandbox` is None, use the settings that the repository last used. Raise `SandboxUnavailable` if
-        this machine cannot enforce them.
+        If `sandbox` is None, reuse the repository's last sandbox configuration, if any. Raise
+        `SandboxUnavailable` if this machine cannot enforce the sandbox.
         """
         workspaces = cls(repository, settings, say, Sandbox.open(sandbox, say))
         if sandbox is None:

@@ -1,4 +1,4 @@
-"""Pause an account with an LLM provider when it reaches a usage limit, so that no agent uses it."""
+"""Keep agents from using an LLM provider account until its usage limit resets."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ class Accounts:
 
 
 def account_pauses(store: Tessera) -> dict[str, int]:
-    """Return the end of each account's latest pause, in microseconds since the epoch."""
+    """Map each LLM provider account that hit a usage limit to the time when agents may use it again.
+
+    Times are in microseconds since the epoch, and may be in the past.
+    """
     page = store.limits(QUEUE)
     used = list(page.used)
     while page.next is not None:

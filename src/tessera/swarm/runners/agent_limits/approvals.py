@@ -30,7 +30,7 @@ class Approvals:
     """
 
     def __init__(self, store: Tessera, worker: str, say: Callable[[str], object], runtime: Runtime) -> None:
-        """Create the `agent-limits` queue, which holds the questions, unless it already exists.
+        """Create the `agent-limits` queue if it is missing. Requests for approval are posted there.
 
         A permission error is ignored.
         """
@@ -91,9 +91,8 @@ class Approvals:
     def _process_queue(self) -> None:
         """Post the new approval questions, and clean up the answered ones.
 
-        Only a task can ask a question, so each question has a placeholder task in the `agent-limits` queue.
-        This claims each ready placeholder, and either asks its question or, if that has been answered,
-        completes it.
+        Only a task can ask a question, so each question has a placeholder task in the `agent-limits` queue. A
+        new placeholder is claimed to ask its question, and claimed again to complete it after the answer.
         """
         while lease := self._store.claim(QUEUE, self.worker, [_KIND]):
             if lease.inputs:

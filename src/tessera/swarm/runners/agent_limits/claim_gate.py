@@ -25,7 +25,7 @@ class AgentLimits:
 
     Attributes:
         queues: All of the worker's queues.
-        choices: The worker's agent program and model, followed by its fallbacks.
+        choices: The agent programs and models that the worker may use, in order of preference.
         accounts: Tracks which LLM provider accounts are paused.
     """
 
@@ -94,10 +94,11 @@ class AgentLimits:
         return [budget.queue for budget in available]
 
     def _close_obsolete_questions(self, budget: QueueBudget) -> None:
-        """Withdraw outdated "May the agents continue?" questions, so that nobody has to answer them.
+        """Withdraw "May the agents continue?" questions that no longer need an answer.
 
-        Called the first time that this worker finds `budget` available. Questions about that budget are then
-        outdated. So are questions about this worker's repeated failures, which date from before its restart.
+        Called once per queue after the worker starts, as soon as `budget` is found not to be used up. It
+        withdraws the questions about that budget, and any that this worker's previous run asked about
+        repeated failures.
         """
         worker = self._approvals.worker
         self._approvals.close(

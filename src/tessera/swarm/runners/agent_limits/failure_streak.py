@@ -1,6 +1,7 @@
 """Slow a worker down, and then stop it, when different tasks keep failing with the same error.
 
-Such failures are unlikely to be the tasks' fault, and they would use up the attempts of a whole queue.
+Such failures are unlikely to be the tasks' fault. If the worker kept going, every task in the queue would run
+out of retries.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ ERROR_CHARS_SHOWN: Final = 300
 
 
 class FailureStreak:
-    """The tasks that have failed in a row with the same error."""
+    """Tracks the tasks that have failed in a row with the same error, to slow or stop their worker."""
 
     def __init__(self, approvals: Approvals, runtime: Runtime) -> None:
         self._approvals = approvals
@@ -33,7 +34,7 @@ class FailureStreak:
         self._question: str | None = None  # the id of the task that asks a person for approval to continue
 
     def add(self, task_id: str, error: str) -> None:
-        """Record a failed attempt."""
+        """Record that a task failed with `error`. A different cause of failure restarts the count."""
         if cause_of(error) != cause_of(self._error):
             self._tasks.clear()
         self._error = error
@@ -48,7 +49,11 @@ class FailureStreak:
         self._tasks.clear()
 
     def blocks_claims(self) -> bool:
-        """Return True while the worker must back off or wait for approval."""
+        """Return True if the worker must not claim tasks now, because too many have failed in a row.
+
+        After a few failures the worker backs off briefly. After more, this asks a person whether to continue,
+        and returns True until they agree.
+        """
         if self._question is not None:
             text = (
                 f"May the agents of {self._approvals.worker} continue? {STOP_AFTER_TASKS} tasks in a row have"

@@ -15,7 +15,7 @@ from tessera.swarm.runners.task_costs import TOKENS, USD, format_amount, spent_o
 
 
 class QueueBudget:
-    """The budget of one queue."""
+    """Enforces the daily and total spending limits of one queue."""
 
     def __init__(
         self, store: Tessera, queue: str, budget: Budget, approvals: Approvals, runtime: Runtime

@@ -59,7 +59,7 @@ class Events:
             self._found.append(Event("exit", "failed" if code is None else "", label, exit_code=code))
 
     def take(self) -> list[Event]:
-        """Remove and return the oldest events, as many as fit into one batch."""
+        """Remove and return the oldest events, up to about `BATCH_CHARS_MAX` characters in total."""
         count, room = 0, BATCH_CHARS_MAX
         while count < len(self._found) and room > 0:
             event = self._found[count]

@@ -34,9 +34,10 @@ EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process
 def live_handler(settings: Settings, store: Tessera) -> Iterator[LiveHandler]:
     """Context manager that sets up an interactive agent in tmux and yields a task handler for it.
 
-    Await `LiveHandler.may_claim` before each claim: it starts the agent and checks that it is idle. Raise
-    `InvalidRequest` if the agent program cannot run interactively, or if a worker with the same name already
-    has a session.
+    On entry, raise `InvalidRequest` if the agent program cannot run interactively, or if a worker with the
+    same name already has a session.
+
+    Await the handler's `may_claim` before each claim, to start the agent and check that it is idle.
     """
     with closing(LiveSession(settings)) as session:
         yield LiveHandler(settings, session, store)
@@ -58,7 +59,7 @@ class LiveHandler(TaskHandler):
     async def may_claim(self) -> float | list[str]:
         """Return the queues from which a task may be claimed, or the seconds to wait before the next call.
 
-        Start the session if it is not running.
+        The agent can take a task only when it is idle. If it is not running yet, this starts it in tmux.
         """
         if not self._session.terminal.is_running:
             await self._start()
@@ -77,7 +78,7 @@ class LiveHandler(TaskHandler):
         session = self._session
         if self._starting_since_us is not None:
             screen = session.terminal.last_lines(SCREEN_LINES)
-            raise InvalidRequest(f"{session.program} exited before it reached its prompt:\n{screen}")
+            raise InvalidRequest(f"{session.program} exited during start-up. Its screen showed:\n{screen}")
         cancelled = threading.Event()
         try:
             await asyncio.to_thread(session.start, cancelled.is_set)
@@ -100,9 +101,10 @@ class LiveHandler(TaskHandler):
         return any(self._store.backlog(queue).ready for queue in queues)
 
     def _is_free(self) -> bool:
-        """Return True if the agent is idle and its worktree is clean, so that it can take a task.
+        """Check that the interactive agent can take a task, and tell the user if it needs their help.
 
-        If the user must do something first, such as log in or commit changes, notify them.
+        Return True if the agent is idle and its worktree is clean. The user may have to log in, for example,
+        or commit changes that they made through the agent between tasks.
         """
         session, now_us = self._session, self._settings.runtime.elapsed_us()
         status = session.poll(search=True).status

@@ -118,18 +118,19 @@ def _codex(options: LaunchOptions) -> Command:
 
 
 def _codex_in_sandbox(worktree: Path, mode: str | None) -> list[str]:
-    """Return the options for running Codex inside Tessera's sandbox: trust `worktree`, never prompt.
+    """Return Codex's options for running in Tessera's sandbox, where it need not ask for approval.
 
-    Codex's own sandbox is set to `mode`, or turned off if `mode` is None.
+    `worktree` is marked as trusted. Codex's own sandbox is set to `mode`, or turned off if `mode` is None.
     """
     trust = f'projects={{{json.dumps(str(worktree), ensure_ascii=False)} = {{trust_level = "trusted"}}}}'
     return ["--sandbox", mode or "danger-full-access", "--ask-for-approval", "never", "--config", trust]
 
 
 def fork_options(program: str, worktree: Path) -> list[str]:
-    """Return the extra options for an agent program that `tessera open` starts in Tessera's sandbox.
+    """Return extra options for opening a copy (fork) of an agent's conversation in Tessera's sandbox.
 
-    Only Codex needs any, to turn off its own sandbox and prompts.
+    For Codex, the options turn off its built-in sandbox and approval prompts. Other programs get an empty
+    list.
     """
     return _codex_in_sandbox(worktree, None) if program == CODEX.name else []
 

@@ -32,6 +32,7 @@ ACCESS: Final = Access(read=(Path(PYTHON[0]), Path(sys.base_prefix), *_SEARCH_PA
 def command(module: str) -> list[str]:
     """Return a command that runs one of Tessera's modules in a sandbox, like `python -m module`.
 
-    The sandbox must be able to read Python and Tessera's packages. The constant `ACCESS` grants that.
+    The sandbox must have read access to Python and to Tessera's packages. Those paths are listed in this
+    module's `ACCESS`.
     """
     return [*PYTHON, "-c", _RUN, os.pathsep.join(map(str, _SEARCH_PATH)), module]

@@ -30,10 +30,10 @@ _Name = Annotated[str, Meta(max_length=200)]
 
 
 class Poll(Struct, frozen=True, tag=True):
-    """The worker's request for the agent's current activity. The response is a `Report`.
+    """The worker's request for a sandboxed agent's current activity. The response is a `Report`.
 
-    The request is handled inside the sandbox, where tmux is out of reach. So the worker includes the
-    terminal's title and whether the agent's UI is visible.
+    The agent's status depends partly on what its terminal shows. Code in the sandbox cannot read the
+    terminal, so the worker sends those details with the request.
     """
 
     search: bool

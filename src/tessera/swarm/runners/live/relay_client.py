@@ -1,8 +1,8 @@
 """The worker's connection to the relay, a helper process in an interactive agent's sandbox.
 
-The worker listens and the relay connects. If the worker connected instead, the agent could redirect it by
-replacing the socket. The agent can also take over the relay, so responses have size and time limits and are
-validated.
+The agent is not trusted. The worker listens and the relay connects, so that the agent cannot redirect the
+worker by replacing the socket. A malicious agent could control the relay, so every response is validated and
+limited in size and time.
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ class RelayClient:
     """
 
     def __init__(self, address: Path, runtime: Runtime) -> None:
-        """Listen at `address`, in a directory that the sandbox can read but not write."""
+        """Open a Unix socket at `address`, to which the helper process in the agent's sandbox will connect.
+
+        The socket's directory must be readable from the sandbox, but not writable.
+        """
         self._address = address
         self._runtime = runtime
         self._lock = threading.Lock()
@@ -88,10 +91,10 @@ class RelayClient:
             self._connection.close()
 
     def _accept(self) -> bool:
-        """Accept the relay's connection if it is waiting. Return True if the relay is connected.
+        """Accept the connection from the helper process in the sandbox. Return True once it is connected.
 
-        Only the first connection is accepted. It cannot be the agent's, because the relay connects before it
-        starts the agent.
+        Only the first connection is accepted. The helper connects before it starts the agent, so the agent
+        cannot impersonate the helper.
         """
         with self._lock, suppress(OSError):
             if self._connection is None:
@@ -115,7 +118,7 @@ class RelayClient:
         line = bytearray()
         while not line.endswith(b"\n"):
             if len(line) > RESPONSE_BYTES_MAX or self._runtime.elapsed_us() > deadline_us:
-                raise OSError("Tessera's helper process there responded too slowly or with too much data")
+                raise OSError("the response from the sandbox was too slow or too large")
             if not (data := connection.recv(2**16)):
                 raise OSError("Tessera's helper process in the sandbox has exited")
             line += data

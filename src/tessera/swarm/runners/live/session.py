@@ -53,16 +53,19 @@ def check(program: str, sandbox: Sandbox | None = None) -> None:
             raise InvalidRequest(f"{needed} is not installed, or not in the PATH: a live session needs it")
     if sandbox is not None and not sandbox.backend.isolates_sockets():
         raise InvalidRequest(
-            f"live sessions cannot run in the {sandbox.backend.name} sandbox on this machine, because the"
-            " agent could use tmux to escape the sandbox: use bubblewrap, or remove `live = true`"
+            f"live (interactive) sessions cannot run in the {sandbox.backend.name} sandbox on this machine,"
+            " because the agent could use tmux to escape the sandbox: use bubblewrap, or remove `live = true`"
+            " from swarm.toml"
         )
 
 
 class LiveSession:
-    """An agent program in a terminal, with a worktree that all of its tasks share. Call `close` when done.
+    """An interactive agent program that runs in tmux and takes a worker's tasks one after another.
+
+    All of the tasks use the same worktree. Call `close` when done.
 
     Attributes:
-        name: The worker's name without its host: `claude-1` for `claude-1@laptop`.
+        name: The session's name, such as `claude-1` for the worker `claude-1@laptop`.
         waits_for: What the user must do before the session can take a task, or an empty string.
     """
 
@@ -109,7 +112,7 @@ class LiveSession:
 
     @property
     def conversation(self) -> str:
-        """The id that the agent program gave its current conversation, or else this session's name."""
+        """The id of the agent's current conversation. While it has none, `self.name` is used."""
         return self.activity.conversation or self.name
 
     def start(self, should_stop: Callable[[], bool]) -> None:
@@ -134,11 +137,10 @@ class LiveSession:
             raise InvalidRequest(f"cannot start {self.program}: {error}") from error
 
     def commands(self) -> set[str]:
-        """Return the process identities of the commands that a sandboxed agent is running.
+        """Return ids for the running processes that a sandboxed agent has started as shell commands.
 
-        Agent programs start each command in a new Unix session (`setsid`). Processes that stay in the
-        terminal's Unix session, such as MCP servers, are not included. Without a sandbox, the result is
-        empty.
+        They are recognized by having detached from the terminal with `setsid`. Other processes, such as MCP
+        servers, are not included. Without a sandbox, the result is empty.
         """
         return strays.detached_from(self.terminal.pid) if self._options.is_sandboxed else set()
 
@@ -184,7 +186,10 @@ class LiveSession:
         return None
 
     def wait_for_user(self, action: str) -> None:
-        """Report what the user must do before the session can take a task. An empty string clears it."""
+        """Tell the user what they must do, such as log in, before the agent can take a task.
+
+        Pass an empty `action` when nothing is needed any more.
+        """
         if action != self.waits_for:
             self.waits_for = action
             self._register()
@@ -243,10 +248,10 @@ class LiveSession:
         listing.write(self._settings.repository.root, entry)
 
     def _create_worktree(self) -> None:
-        """Remove the session's old worktree and create a new one.
+        """Give the interactive agent a fresh worktree, removing its previous worktree first.
 
-        The old worktree is reused instead if a submodule or nested repository in it has unsaved work, or if
-        removing it fails.
+        The previous worktree is reused instead if a submodule or nested repository in it has unsaved work, or
+        if removing it fails.
         """
         repository = self._settings.repository
         self._remove_worktree()

@@ -1,4 +1,4 @@
-"""Run one task in a live session: send its prompt, follow its progress and get the final message."""
+"""Run one task on an interactive agent in tmux: send the prompt and wait for the final message."""
 
 from __future__ import annotations
 
@@ -86,9 +86,9 @@ class LiveTask:
         return message
 
     def end(self, *, is_finished: bool) -> None:
-        """Record the task's tokens and cost. If the task was cut short, also stop the agent program.
+        """Record the task's tokens and cost, and stop the agent program if it may still be working.
 
-        The program is left running if it is idle after an error.
+        The program keeps running if the task is finished, or if the agent reported an error and is now idle.
         """
         activity, self._session.on_event = self._session.activity, None
         if self._wake is None:
@@ -101,8 +101,8 @@ class LiveTask:
     async def _deliver_answers(self) -> None:
         """Send the user's pending answers to the agent. If that fails, keep them for the next poll.
 
-        If the user has just started an empty Codex conversation, Tessera cannot send anything to it. The user
-        is then asked to type a first message.
+        Codex accepts prompts from Tessera only in a conversation that already has a message. If the user has
+        just started an empty conversation, they are asked to type something first.
         """
         if self._session.activity.status != "unknown":
             if await self._send("\n".join(self._undelivered_answers)):
@@ -182,8 +182,8 @@ class LiveTask:
     def _end_of_turn(self) -> str | None:
         """Handle the end of the agent's turn. Return its last message if the task is over.
 
-        A final `DONE` or `FAILED` line, for example, ends the task. If the task is not over, send the message
-        to the user as a question and return None.
+        The task is over if the message ends with a `DONE` or `FAILED:` line, if it reports a usage limit, or
+        if the lease has ended. Any other message is sent to the user as a question, and the result is None.
         """
         activity = self._session.activity
         if activity.error:

@@ -94,7 +94,7 @@ class Asker:
         return decision
 
     def was_just_answered(self) -> bool:
-        """Return True if the pending permission request was answered just after the wait timed out.
+        """Return True if a person has answered the pending permission request since `decide` timed out.
 
         This makes a blocking query to the store.
         """

@@ -140,8 +140,8 @@ def _redirection(text: str) -> Iterator[Redirection]:
 def _here_document(node: Node, source: bytes) -> Iterator[Command | Redirection]:
     """Yield the redirections that follow a here-document's `<<'END'` on the same line.
 
-    Raise `Unsupported` if the delimiter is not quoted, because the shell would then expand the document's
-    text.
+    Raise `Unsupported` if the delimiter is not quoted, because the document's text could then run commands
+    through `$(...)`.
     """
     if not _HERE_DOCUMENT.fullmatch(_text(node, source)) or not source.startswith(b"\n", node.end_byte):
         raise Unsupported

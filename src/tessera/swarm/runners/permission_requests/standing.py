@@ -1,7 +1,7 @@
 """Standing approvals: answering "always" to a permission request also allows it in later tasks.
 
-A standing approval covers one queue, and the user can revoke it. Answers are immutable, so revoking adds a
-note to the task that asked. The answer and the note are both deleted when that task's retention period ends.
+A standing approval covers one queue. It lasts until the user revokes it or the task that asked is deleted. An
+answer cannot be changed, so a revocation is stored as a note on that task.
 """
 
 from __future__ import annotations

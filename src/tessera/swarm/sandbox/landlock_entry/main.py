@@ -1,4 +1,8 @@
-"""Confine this process and execute a command. The arguments are `ABI KIND:PATH... -- COMMAND...`."""
+"""Sandbox this process with Landlock, then execute a command.
+
+The arguments are the Landlock ABI version, the access rules, `--` and the command. For example: `6 read:/usr
+write:/work -- make test`.
+"""
 
 import fcntl
 import os

@@ -3,11 +3,13 @@
 Tessera stops a command by killing its process group. A descendant that has left the group would survive,
 because Landlock has no PID namespace. To prevent that, a command runs as a chain of three processes:
 
-1. The original process stays in the group and exits with the command's exit code. If the command leaves
-background processes, it first forks a stand-in that stays in the group.
-2. Its child, the reaper, leaves the group and adopts all orphans. Once the original process and any stand-in
-are gone, the reaper kills the orphans.
+1. The original process stays in the group, and exits with the command's exit code.
+2. Its child, the reaper, leaves the group and adopts all orphans. When the original process dies, the
+   reaper kills them.
 3. The reaper's child rejoins the group and runs the command. Only this process is sandboxed.
+
+Background processes, such as a server, may outlive a command that exits normally. In that case the original
+process leaves a fork of itself in the group, and the reaper waits for that fork to die instead.
 """
 
 import os
@@ -115,7 +117,8 @@ def _kill_descendants() -> None:
     """Kill all descendants of this process, one generation at a time.
 
     This process is a subreaper, so the children of a killed child become its own children. Only direct
-    children are signalled, because their process ids cannot be reused until they are reaped.
+    children are signalled. A grandchild's process id could be reused at any moment, so the signal might hit
+    an unrelated process.
     """
     while True:
         try:

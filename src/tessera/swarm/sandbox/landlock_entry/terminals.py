@@ -1,10 +1,10 @@
 """Let a confined process open the pseudo-terminals that it creates, but no others.
 
-Landlock can only grant access to all of /dev/pts, which would let a command read what the user types in any
-terminal. So /dev/pts stays denied, and a seccomp filter intercepts each `open` call that has the flags used
-by `openpty`. If the calling process holds the terminal's master side, the unconfined supervising process
-(`reaper.py`) opens the terminal on its behalf. All other calls proceed, subject to Landlock. A process that
-evades the filter is still denied by Landlock.
+Landlock rules are too coarse for this: allowing /dev/pts would let a command read what the user types in any
+terminal. So /dev/pts stays denied, and a seccomp filter intercepts the `open` calls that `openpty` makes.
+
+If the process holds the terminal's master side, a supervisor outside the sandbox (`reaper.py`) opens the
+terminal for it. All other calls are left to Landlock, so evading the filter gains nothing.
 """
 
 import ctypes
@@ -62,8 +62,8 @@ def listen() -> int | None:
 def serve(listener: int) -> None:
     """Respond to one `open` system call that the seccomp filter `listener` has intercepted.
 
-    If the caller is opening its own pseudo-terminal, open it on the caller's behalf. Otherwise let the call
-    proceed, subject to Landlock.
+    If the sandboxed process is opening a pseudo-terminal that it created, open the terminal on its behalf.
+    Otherwise let the system call proceed, subject to Landlock.
     """
     buffer = ctypes.create_string_buffer(_NOTIFICATION.size)
     try:
