@@ -136,6 +136,7 @@ def _add_uncounted(tx: Transaction, counting: Counting) -> bool:
     """
     events_max = STATISTICS_EVENTS_PAGE * STATISTICS_UNCOUNTED_PAGES_MAX
     jobs_max = STATISTICS_JOBS_PAGE * STATISTICS_UNCOUNTED_PAGES_MAX
+    # With `after=None`, the queries are the same on every call, so D1 can prefetch them in one round trip.
     if tx.one("event_page", after=None, limit=events_max + 1).events > events_max:
         return False
     jobs = tx.all("uncounted_jobs", limit=jobs_max + 1)

@@ -70,7 +70,7 @@ class Sandbox:
         self.secrets += [path.absolute() for path in paths]
 
     def describe(self) -> list[str]:
-        """Return short sentences for the user: what is enforced, and what the settings allow in addition."""
+        """Return sentences for the user that list the sandbox's restrictions and exceptions."""
         settings = self.settings
         exceptions = {"readable": settings.read, "writable": settings.write, "passed in": settings.env}
         return [

@@ -39,7 +39,7 @@ class ShortPaths:
         return holder.path
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short path that leads to the sandbox's temporary directory through a symbolic link."""
+        """Return an alias for the sandbox's temporary directory, short enough for Unix sockets."""
         return self.holder(policy) / "private" / policy.temporary.name
 
     def release(self, directory: Path) -> None:

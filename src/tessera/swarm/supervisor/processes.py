@@ -62,7 +62,7 @@ class Part:
 
     @property
     def is_running(self) -> bool:
-        """True from the start of the process until `has_exited` notices its exit."""
+        """True if the child process has been started and has not yet been seen to exit."""
         return self._process is not None
 
     def start_if_due(self) -> None:

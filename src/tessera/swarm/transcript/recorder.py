@@ -133,7 +133,10 @@ class Stream:
         self.close()
 
     def write(self, text: str, omitted_bytes: int = 0) -> None:
-        """Append `text`. If the caller dropped text just before it, `omitted_bytes` is the gap's size."""
+        """Append `text` to the stream.
+
+        For truncated output, `omitted_bytes` is the size of the part that was cut just before `text`.
+        """
         with self._recorder._lock:
             if omitted_bytes:
                 self._buffer.skip(omitted_bytes)

@@ -159,7 +159,10 @@ class Workspaces:
             self.sandbox.backend.release(worktree.path)
 
     def remove(self, worktree: Worktree, message: str) -> None:
-        """Commit a worktree's remaining work with `message`, release the worktree, and delete it."""
+        """Stop a worktree's processes, commit its remaining work with `message`, and delete it.
+
+        The teardown command runs and the worktree's ports are freed before it is deleted.
+        """
         self.launcher(worktree).end_processes()
         self.repository.worktrees.remove(worktree, message, lambda: self.release(worktree))
 
