@@ -144,8 +144,7 @@ class Conversation:
             session_id: The session to resume, or None.
             session_usd: The cost of that session so far.
             usd_max: The most that the turn may cost. It is passed to Claude Code to enforce, since Tessera
-                learns
-                its cost only when a turn ends.
+                learns the cost only when a turn ends.
         """
         self._directory = self._transcript.directory = str(directory)
         given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
