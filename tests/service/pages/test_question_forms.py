@@ -134,5 +134,5 @@ def test_recursive_and_exploding_definitions_are_rejected(target: str) -> None:
         for level in range(10)
     }
     schema = msgspec.Raw(msgspec.json.encode({"$ref": "#/$defs/0", "$defs": definitions | {"10": {}}}))
-    with pytest.raises(InvalidRequest, match="references"):
+    with pytest.raises(InvalidRequest, match=r"\$ref"):
         input_schema.validate_schema(schema_text.stored(schema, "input_schema") or "")
