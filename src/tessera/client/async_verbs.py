@@ -190,7 +190,7 @@ class AsyncVerbs:
         Raises:
             NotFound: A queue or a dependency does not exist.
             IdempotencyConflict: A `task_id` is already used in another queue.
-            InvalidRequest: The batch has the same `task_id` twice with different briefs.
+            InvalidRequest: The batch has the same `task_id` twice with different inputs.
         """
         return (await self._call("enqueue_batch", tasks=_listed(tasks))).task_ids
 
@@ -381,8 +381,8 @@ class AsyncVerbs:
 
         Raises:
             NotFound: The task does not exist.
-            InvalidState: The task is not dead, another task holds its unique key, or retention has removed an
-                input that the task needs.
+            InvalidState: The task is not dead, another task holds its unique key, or data that the task needs
+                was deleted after its retention period.
         """
         options = _only_set(downstream=downstream, from_scratch=from_scratch)
         successor = await self._call("requeue", task_id=task_id, **options)
@@ -773,7 +773,7 @@ class AsyncVerbs:
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
-            children: 1 to 10,000 dicts, as for `split`. A service accepts 4 MiB in total.
+            children: 1 to 10,000 dicts, as for `split`. Over HTTP, their total size is limited to 4 MiB.
 
         Returns:
             The children's ids, in the order given.
@@ -781,7 +781,7 @@ class AsyncVerbs:
         Raises:
             NotFound: The task or a child's queue does not exist.
             StaleLease: The lease has ended or the token is outdated.
-            InvalidRequest: A child's id is in use, `after` is invalid, or tasks would nest too deeply.
+            InvalidRequest: A child's id is in use or its `after` field is invalid, or tasks nest too deeply.
             ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
         """
         return (
@@ -829,15 +829,15 @@ class AsyncVerbs:
         )
 
     async def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
-        """Provide the input that a parked task is waiting for, and make the task ready.
+        """Answer a task that is waiting for input (a "parked" task), and make it ready to run.
 
         A task cannot be resumed with the API key that parked it, unless that key is an admin key.
 
         Args:
-            task_id: The parked task's id.
-            input: Any JSON value.
-            park: The value of `task.parks` when you read the question. It counts how often the task has
-                been parked, so passing it keeps you from answering a later question by mistake.
+            task_id: The waiting task's id.
+            input: The answer, as any JSON value.
+            park: Which of the task's requests for input you are answering: 1 for the first, and so on.
+                Pass the `task.parks` value that you read, to avoid answering a later request by mistake.
 
         Returns:
             The resumed task.
@@ -909,7 +909,7 @@ class AsyncVerbs:
         )
 
     async def reap(self) -> int:
-        """Process everything that is due: expired leases, retries, timeouts of parked tasks, and schedules.
+        """Expire overdue leases, time out waits for input, and queue due retries and scheduled tasks.
 
         A running service does this automatically. Requires admin permission.
 
@@ -1225,8 +1225,10 @@ class AsyncVerbs:
         """Set a concurrency or rate limit on a resource, such as a provider's account, in all queues.
 
         The limit covers current and future queues, in addition to any limits of their own. Running tasks
-        continue and count towards it. It replaces any earlier shared limit on `resource`. Once a resource has
-        a shared limit, `pause_starts` pauses it in all queues. Requires admin permission for all queues.
+        continue and count towards the limit. Any earlier shared limit on `resource` is replaced. Requires
+        admin permission for all queues.
+
+        Once a resource has a shared limit, `pause_starts` on that resource affects all queues.
 
         Args:
             resource: The resource that tasks name in `uses`. A pattern such as "account:*" gives each
@@ -1266,12 +1268,12 @@ class AsyncVerbs:
         Requires admin permission for all queues, unless `resource` is given.
 
         Args:
-            resource: Look up only this resource name or pattern, without its current usage.
+            resource: Look up only this resource name or pattern. Usage is then not reported.
             limit: The page size, up to 1,000 resources.
             after: The `next` cursor of the previous page.
 
         Returns:
-            The `limits` and the `next` cursor. `used` lists each shared resource that is in use or paused,
+            The `limits`, the `next` cursor and `used`, which lists each resource that is in use or paused,
             with its number of leased tasks and the end of any pause.
         """
         return await self._call("shared_limits", resource=resource, limit=limit, after=after)
@@ -1501,7 +1503,8 @@ class AsyncVerbs:
     ) -> models.Instructions:
         """Set standing instructions for a queue's workers. Requires admin permission.
 
-        Each worker receives the text once, in `lease.handover` of the next task that it claims.
+        The text arrives in `lease.handover` with the next task that each worker claims. It is not repeated
+        with that worker's later tasks.
 
         Args:
             queue: The queue's name.
@@ -1544,7 +1547,7 @@ class AsyncVerbs:
             first_number: The number of the first of these entries. Each attempt counts from 1.
             entries: Up to 100 entries. Each has a `text` of up to 64 KiB and a `kind`: "prompt", "message",
                 "thought", "tool", "command", "output", "exit", "permission" or "notice". It may also have a
-                `label`, an `exit_code`, and the `omitted_bytes` that were left out before it.
+                `label`, an `exit_code`, and `omitted_bytes` (how much text you dropped before it).
 
         Returns:
             The `attempt`, and the `number` of its last entry.
@@ -1717,7 +1720,7 @@ class AsyncVerbs:
         )
 
     async def update_statistics(self) -> models.StatisticsUpdated:
-        """Add one page of new events and LLM calls to the statistics.
+        """Update the statistics with the next batch of new events and LLM calls.
 
         A running service does this automatically.
 
@@ -1762,8 +1765,9 @@ class AsyncVerbs:
     async def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
         """Approve the creation of one API key that permits "public" side effects, such as publishing.
 
-        This is a separate step so that an admin key alone cannot grant such access. The approval is valid for
-        one hour, for a single use, and only for exactly these permissions.
+        Approving requires direct access to the store's file or database, so an admin key alone cannot create
+        such a key. The approval is valid for one hour, for a single use, and only for exactly these
+        permissions.
 
         Args:
             **grant: The permissions of the key, as they will be passed to `issue_key`.
@@ -1933,7 +1937,7 @@ class AsyncVerbs:
         return await self._call("list_records", store=store, prefix=prefix, limit=limit, after=after)
 
     async def feeds(self) -> list[models.FeedHead]:
-        """List all feeds.
+        """List all feeds. A feed is a named, append-only list of items.
 
         Returns:
             The feeds, sorted by name, each with the cursor of its last item.
@@ -1987,8 +1991,8 @@ class AsyncVerbs:
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: Used by imports. Marks the blob as the content of a file in a bucket, so that
-                it is deleted together with the last file version that uses it.
+            for_object: For internal use by imports. Marks the blob as the content of a stored file, so that
+                the blob is deleted when no version of any file uses it.
 
         Returns:
             The SHA-256 in hex, which identifies the blob.
@@ -2265,8 +2269,8 @@ class AsyncVerbs:
     ) -> models.Role:
         """Create or update a role: a group of agents that compete for the same tasks in a workspace.
 
-        The agents post their claims to the role's topic, an ordered log that decides who gets each task.
-        Requires admin permission.
+        Each role has a "topic": an ordered log to which its agents post their claims. The order of the claims
+        determines who gets each task. Requires admin permission.
 
         Args:
             workspace_id: The id of the workspace (tenant).
@@ -2381,22 +2385,10 @@ class AsyncVerbs:
         role_ids: Iterable[str] | None = None,
         lease_seconds: int | None = None,
     ) -> models.ClaimAnswer:
-        """Try to claim the next task in a workspace's queue.
+        """Try to claim the next task in a tenant's queue, in a way that others can audit.
 
-        The claim is published to an ordered log. If several agents claim the same task, the order of their
-        messages in the log decides who gets it.
-
-        Args:
-            queue_id: The queue's name.
-            agent_id: The claiming agent's id.
-            idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The roles in which the agent acts. Defaults to all of the agent's roles.
-            lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
-                setting if the role has none.
-
-        Returns:
-            `Claimed` with the lease and proof that this claim won, `NoTasks`, or `Rejected` with a reason.
-            Each has a `status`.
+        The claim is posted to an ordered log that the competing agents share. If several agents claim the
+        same task, the order of their messages determines who gets it.
         """
         return await self._call(
             "claim_next",
@@ -2465,7 +2457,7 @@ class AsyncVerbs:
         return await self._call("workspaces", limit=limit, after=after)
 
     async def workspace(self, workspace_id: str) -> models.WorkspaceView:
-        """Get a workspace.
+        """Get a workspace: a tenant with its own queues and agents.
 
         Args:
             workspace_id: The workspace's id.
@@ -2521,14 +2513,14 @@ class AsyncVerbs:
     async def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of the ordered log to which a role's agents post their claims on tasks.
+        """Read one page of a role's claim log (its "topic").
 
-        A role is a group of agents, and its log is called a topic. Messages use the format of the Hedera
-        public ledger's read API.
+        A role is a group of agents that compete for the same tasks by posting claims to this log. Messages
+        have the same format as in the API of Hedera, a public ledger.
 
         Args:
             role_id: The role's id.
-            workspace_id: The role's workspace. Needed only if several workspaces have a role with this id.
+            workspace_id: The role's tenant. Needed only if several tenants have a role with this id.
             after: Return messages whose sequence number is greater than this.
             limit: The maximum number of messages, up to 1,000.
 
@@ -2543,7 +2535,7 @@ class AsyncVerbs:
         )
 
     async def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret with which a workspace's ids are hashed in the public log of task claims.
+        """Get the secret that a workspace (tenant) uses to hash ids before its claims are published.
 
         Args:
             workspace_id: The workspace's id.
@@ -2566,14 +2558,14 @@ class AsyncVerbs:
 
         Returns:
             How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
-            abandoned (`void`). `verified` counts those confirmed against the log that orders all claims.
+            abandoned (`void`). `verified` counts the claims whose pending proof of winning was confirmed.
         """
         return await self._call("recover_claims")
 
     async def search_nouns(
         self, query: str, store: str | None = None, bucket: str | None = None, *, limit: int = 10
     ) -> list[models.NounScent]:
-        """Run a full-text search over stored JSON records and files (together called "nouns").
+        """Run a full-text search over stored JSON records and files. The API calls both "nouns".
 
         Args:
             query: The words to search for. Search operators are not supported.
@@ -2593,10 +2585,10 @@ class AsyncVerbs:
         return found.nouns
 
     async def noun(self, ref: str, *, home: str | None = None) -> models.Noun:
-        """Get the metadata of a "noun": a stored JSON record or file, as found by `search_nouns`.
+        """Get the metadata of a stored JSON record or file that `search_nouns` found.
 
         Args:
-            ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
+            ref: The `ref` of a search result: "RECORD_STORE/KEY" for a record, or "BUCKET/KEY" for a file.
             home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
 
         Returns:
@@ -2637,7 +2629,7 @@ class AsyncVerbs:
         )
 
     async def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
-        """Look up reflexes (saved procedures) and past failures that resemble some planned work.
+        """Search for saved procedures ("reflexes") and past failures that are relevant to a task.
 
         Args:
             query: A description of the work.
@@ -2749,9 +2741,9 @@ class AsyncVerbs:
 
         Args:
             task_ids: The tasks' ids.
-            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
-                calls.
-            downstream: Also requeue parents and dependents that died because these tasks gave no result.
+            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
+                which `undo_change` reverts as a whole.
+            downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
             progress: Called after each transaction with the number of tasks handled so far.
@@ -2780,9 +2772,9 @@ class AsyncVerbs:
         Args:
             task_ids: The tasks' ids.
             reason: Why the tasks are cancelled.
-            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
-                calls.
-            unstarted: Skip tasks that have ever been claimed.
+            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
+                which `undo_change` reverts as a whole.
+            unstarted: Cancel only the tasks that have never been claimed.
 
         Returns:
             The `cancelled` ids, the number of cancelled `descendants`, the reason for each skipped task in
@@ -2813,8 +2805,8 @@ class AsyncVerbs:
         Args:
             task_ids: The tasks' ids.
             dismissed: False removes the mark.
-            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
-                calls.
+            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
+                which `undo_change` reverts as a whole.
 
         Returns:
             The changed ids in `dismissed`, the reason for each skipped task in `passed_over`, and the
@@ -2856,9 +2848,9 @@ class AsyncVerbs:
             queue: The queue to move the tasks to.
             delay_seconds: Seconds from now until the tasks can be claimed. 0 removes the delay.
             cancel_after_seconds: Seconds from now until the tasks are cancelled. 0 means never.
-            undo: Used by `undo_change`: the id of a bulk change whose edits are reverted.
-            change_id: The id of an earlier bulk change to extend, so that one `undo_change` reverts both
-                calls.
+            undo: For internal use. To revert an edit, call `undo_change` instead.
+            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
+                which `undo_change` reverts as a whole.
 
         Returns:
             The `edited` ids, the reason for each skipped task in `passed_over`, and the `change_id` for
@@ -2920,7 +2912,7 @@ class AsyncVerbs:
 
         - A requeue is undone by cancelling the new tasks, except those that a worker has already claimed.
         - A cancellation is undone by requeuing the tasks.
-        - Tasks hidden by `dismiss_tasks` appear in `failures` again. Edits are reverted.
+        - Dismissed tasks return to the list of failed tasks, and edited tasks get their old values back.
 
         The undo uses several transactions.
 
@@ -2980,16 +2972,16 @@ class AsyncVerbs:
     async def costs(
         self, queue: str | None = None, since: str | None = None, until: str | None = None
     ) -> models.Costs:
-        """Sum the cost of recorded LLM calls ("jobs").
+        """Sum the cost of recorded LLM calls.
 
         Args:
-            queue: Only jobs in this queue.
-            since: Only jobs from this time on (RFC 3339).
-            until: Only jobs from before this time (RFC 3339).
+            queue: Only calls in this queue.
+            since: Only calls from this time on (RFC 3339).
+            until: Only calls from before this time (RFC 3339).
 
         Returns:
             `total_usd`, and the cost by queue, worker, model and day. `whole` is False if only the newest
-            50,000 jobs were counted.
+            50,000 calls were counted.
 
         Raises:
             NotFound: The queue does not exist.
@@ -3001,7 +2993,7 @@ class AsyncVerbs:
     async def set_retention(self, what: str, name: str, days: float | None) -> models.Term:
         """Set how long one type of data is kept. Requires admin permission.
 
-        Older data is permanently removed from then on. Call `expired` first to see how much would be removed.
+        Older data is permanently removed from then on. To preview how much, call the `expired` method first.
 
         Args:
             what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
@@ -3025,8 +3017,8 @@ class AsyncVerbs:
 
         Returns:
             The retention periods, each with the number of items removed so far. Those for transcripts are
-            in `transcript_terms`, and all others are in `terms`. A signed Merkle root hash is included, as
-            proof of the results that removed tasks had submitted.
+            in `transcript_terms`, and all others are in `terms`. The response also has a signed Merkle root
+            hash, which can prove a task's result after the task has been deleted.
         """
         return await self._call("retention")
 
@@ -3044,7 +3036,7 @@ class AsyncVerbs:
             days: The retention period to preview.
 
         Returns:
-            The `number` of items that would be removed, and the time of the oldest.
+            The `number` of items that would be removed, and the timestamp of the oldest item.
 
         Raises:
             NotFound: The queue, feed, store or bucket does not exist.
@@ -3139,8 +3131,8 @@ class AsyncVerbs:
             finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
                 that call while the response's `left` field is True, which means that work remains.
             queues: The queues that `finish` applies to. Defaults to all.
-            conflicts: Pass on the `conflicts` from earlier responses. They identify items that already
-                exist here with different data, and whose remaining entries must be skipped.
+            conflicts: The `conflicts` from earlier responses. Each names something, such as a task, that
+                already exists here with different data. Further entries about it are skipped.
 
         Returns:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.

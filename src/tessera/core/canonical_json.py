@@ -124,7 +124,7 @@ def _canonical(raw: Raw | bytes, where: str, bytes_max: int, is_new_stack: bool 
 
 
 def _too_long(where: str, bytes_max: int) -> InvalidRequest:
-    return InvalidRequest(f"{where}: more than {bytes_max} bytes of canonical JSON, which is too large")
+    return InvalidRequest(f"{where}: more than {bytes_max} bytes of canonical JSON")
 
 
 def strict_json(value: object, where: str = "") -> bytes:

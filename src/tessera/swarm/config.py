@@ -153,8 +153,9 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
         copy: Git-ignored files to copy from your checkout, in gitignore syntax. Patterns in a
             `.worktreeinclude` file are added. An ignored directory is searched only if a pattern names it.
         caches: Persistent directories that all worktrees share concurrently. Each key is a cache's name.
-            Its value is where to symlink the cache in the worktree, or `""` for no symlink. The path of a
-            cache named `pip` is in `TESSERA_CACHE_PIP`. Do not link `node_modules`, which `npm ci` empties.
+            Its value is where to symlink the cache in the worktree, or `""` for no symlink. The cache's path
+            is in the variable `TESSERA_CACHE_NAME`, with the name in capitals. Do not link `node_modules`,
+            which `npm ci` empties.
         ports: How many free, consecutive ports each worktree leases, as `TESSERA_PORT_0`, `TESSERA_PORT_1`,
             and so on.
         timeout_seconds: The time limit of setup, of teardown and of each commit hook.

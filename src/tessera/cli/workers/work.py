@@ -219,12 +219,11 @@ def work(
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
 
-    MODULE:APP or FILE.py:APP runs the tasks of a `tessera.App`, using the app's store unless you pass
-    --store.
+    MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
 
     A command reads the task's brief (its input) as JSON on stdin and prints its output as JSON. A non-zero
-    exit code fails the attempt, with the end of stderr as the error. Heartbeats are automatic. The command's
-    environment has TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND,
+    exit code fails the attempt, with the end of stderr as the error. Heartbeats are automatic. The command
+    also gets TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND,
     TESSERA_WORKER, TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
 
     SIGTERM or Ctrl-C stops running commands and releases their tasks; SIGUSR1 lets them finish. The exit code
