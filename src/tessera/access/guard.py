@@ -21,7 +21,7 @@ class Guarded:
     Attributes:
         verb: The wrapped operation.
         provisional: True if the operation may return before its writes reach the disk. Those writes
-            are lost if a crash happens before the next durable commit.
+            can be lost in a crash, so nothing may rely on them until a later operation has committed.
         low_priority: True if other queued operations should run first.
         urgent: True if the operation is time-critical and should run before others.
     """

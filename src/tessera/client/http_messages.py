@@ -279,8 +279,8 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's value to text for a segment of the URL path.
 
-    If the value has unusual characters, such as `/`, the whole request (`document`) is validated first, so
-    that the caller gets the usual `InvalidRequest` for a bad field.
+    A character such as `/` could change the path. If the value has an unusual character, the whole request
+    (`document`) is validated first, so that a bad field raises `InvalidRequest` before anything is sent.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):

@@ -68,7 +68,10 @@ class Tool(Struct, frozen=True):
         return decode(document, self.row.ask), document
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
-        """Call the tool and return its result. If the operation fails, return the error as text."""
+        """Call the tool and return its result. If the operation fails, return the error as text.
+
+        An error cannot be structured content, which must match the tool's output schema.
+        """
         try:
             return tool_results.structured_and_text(self.encode(await execute(self, arguments)))
         except TesseraError as error:

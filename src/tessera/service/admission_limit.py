@@ -50,7 +50,7 @@ class AdmissionLimit:
         self._reset()
 
     def limit(self, now_us: int) -> int:
-        """Return how many claim requests the service may currently process at the same time."""
+        """Return how many claims may currently run at the same time."""
         if self._has_samples and now_us - self._last_us > RESET_US:
             self._reset()
         return int(self._limit)

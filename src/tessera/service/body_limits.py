@@ -35,6 +35,10 @@ def _count_brackets(body: bytes) -> int:
 
 
 def _without_strings(body: bytes) -> bytes:
-    """Return the `[` and `{` characters of a JSON body that are not inside strings."""
+    """Return the `[` and `{` characters of a JSON body that are not inside strings.
+
+    The body is reduced to its opening brackets and unescaped quotes, and then split on the quotes. Every
+    second piece is inside a string. Dropping `""` before the split only saves work.
+    """
     bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _OTHER_BYTES).replace(b'""', b"")
     return b"".join(bare.split(b'"')[::2])

@@ -49,7 +49,10 @@ class ChainedClaims:
 
     @property
     def is_busy(self) -> bool:
-        """True if the running `submit_and_claim` requests hold so many results that new ones must wait."""
+        """True if so many results are being submitted that new requests must not take the fast path.
+
+        A new `submit_and_claim` request then goes through the regular ASGI code.
+        """
         return self._submits >= FAST_SUBMITS_MAX
 
     def begin(self, caller: Caller, params: SubmitAndClaim, *, disconnected: bool) -> Chained:

@@ -332,7 +332,10 @@ async def _every(seconds: float, action: Callable[[], Awaitable[Any]], *, immedi
 
 
 def _listener_or_free(host: str, port: int) -> socket.socket:
-    """Return a server socket on `port`, or on a free port if `port` is taken."""
+    """Return a socket that listens on `port`. If `port` is taken, return one bound to a free port.
+
+    Two services that start together can both bind a port. Only listening decides which of them gets it.
+    """
     with suppress(InvalidRequest):
         return _listen(_listener(host, port))
     listener = _listener(host, 0)  # this raises if the host was the problem

@@ -62,7 +62,7 @@ class Snapshot(Struct, frozen=True):
     """A snapshot of the service's state, taken for one request to `/metrics`.
 
     Taking a snapshot lets another thread format the metrics while the service keeps running. `limit` is how
-    many claim requests may run concurrently.
+    many claims may run concurrently.
     """
 
     health: Health

@@ -152,9 +152,9 @@ class LongPolling:
     ) -> Any:
         """Run a `claim_next` or `claim_task` request.
 
-        These claims are written to a public, ordered log, which decides who gets a contested task. That can
-        take seconds, so they have their own concurrency limit and do not delay ordinary claims. The lease is
-        kept if the client disconnects, because the client will retry with the same idempotency key.
+        An ordered log decides who gets a contested task. With a public log that can take seconds, so these
+        claims have their own concurrency limit and do not delay ordinary claims. The lease is kept if the
+        client disconnects, because the client will retry with the same idempotency key.
         """
         if self._stopping:
             raise Unavailable("the service is stopping; try again shortly", definite=True)

@@ -14,8 +14,9 @@ PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again,
 class CircuitBreaker:
     """Stops a misconfigured worker before it fails every task in the queue.
 
-    It counts setup failures: those caused by the worker's environment, such as a missing program. It stops
-    the worker after 3 similar failures. Once any task has succeeded, the threshold rises to 10 in a row.
+    The breaker counts setup failures: those probably caused by the worker's environment, such as a missing
+    program. Until the command first succeeds, such a failure does not count against the task, and 3 similar
+    failures stop the worker. After a success, it takes 10 in a row.
     """
 
     def __init__(self) -> None:
@@ -66,20 +67,20 @@ class CircuitBreaker:
 
 
 class ImmediateBreaker(CircuitBreaker):
-    """A circuit breaker that stops the worker as soon as its command turns out to be unable to run.
+    """A circuit breaker that opens at the first setup failure, such as a missing program.
 
-    Once any task has succeeded, the worker stops only after 10 such failures in a row.
+    It suits a supervised worker, which reports the problem and keeps trying instead of stopping. Once the
+    command has succeeded, the breaker opens only after 10 similar failures in a row.
     """
 
     @property
     def is_open(self) -> bool:
-        """True if the worker must stop because its command cannot run.
+        """True if the worker must report that its command cannot run.
 
-        If no task has succeeded yet, the worker stops the first time that this happens. Otherwise, it stops
-        after 10 times in a row.
+        If the command has never succeeded, one setup failure is enough. Otherwise, it takes 10 in a row.
         """
         return super().is_open or (self._failures > 0 and not self._has_succeeded)
 
     def reason(self, cause: str) -> str:
-        """Explain why the worker stops. `cause` describes the last failure."""
+        """Return the message to report when the breaker opens. `cause` describes the last failure."""
         return f"the command cannot run: {cause}"

@@ -58,7 +58,7 @@ class CommandHandler:
             env: Extra environment variables for the command.
             text: Return stdout as a string instead of parsing it as JSON.
             truncate: With `text`, keep only the end of a long stdout instead of failing the task.
-            breaker: Detects a misconfigured worker and stops it before it fails every task.
+            breaker: Detects a misconfigured worker. If None, every failure counts against the task.
             warn: Receives messages for the user.
             redact: Removes secrets from errors.
         """

@@ -208,7 +208,7 @@ class Program:
         Args:
             text: Use stdout as a string instead of parsing it as JSON.
             truncate: With `text`, keep only the last `KEPT_BYTES` bytes of an oversized output.
-            redact: Removes secrets from a failed command's output.
+            redact: Removes secrets from a failed command's output, before the output is shortened.
         """
         code = self._process.reap()
         self._stdout.seek(0)

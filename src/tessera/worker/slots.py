@@ -365,7 +365,7 @@ class WorkerRun:
                 await asyncio.gather(*releases, return_exceptions=True)
 
     async def _has_drained(self, slots: Slots) -> bool:
-        """Return True if the worker should exit because `drain` is set and no unfinished tasks remain."""
+        """Return True if `drain` is set and the queues have no ready, leased or waiting tasks."""
         if not self._settings.drain or slots.free < slots.size:
             return False
         response = await self._unless_stopped(self._async_store.counts())

@@ -135,9 +135,9 @@ class AttentionCache:
         return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
 
     async def open_questions(self, request: PageRequest, queue: str | None) -> list[models.Question]:
-        """Return the unanswered questions of running tasks.
+        """Return the open questions that the signed-in user may answer, except those of parked tasks.
 
-        Only questions that the signed-in user may answer are included.
+        These questions are non-blocking: the worker kept running after it asked.
         """
         params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
         found: models.Questions = await self._actions.read(request, "questions", params)

@@ -85,6 +85,7 @@ def _link(
     """Return the link for the chart interval that begins at `start`.
 
     The link zooms in on the interval. If the chart cannot zoom further, the link lists the interval's tasks.
+    Tasks cannot be listed by model, so a chart that is filtered by model then has no link.
     """
     if (closer := period.zoomed(start)) is not None:
         return Link(path_of("admin", "charts", **closer.fields, **view), "Zoom in")

@@ -39,8 +39,8 @@ class LimitPages(Handlers):
     async def define(self, request: PageRequest) -> Response:
         """Set a concurrency or rate limit from the submitted form.
 
-        Blank numbers mean no limit. A limit shared by all queues stays listed even then, until `unshare`
-        removes it.
+        If both numbers are blank, a queue's limit is removed. A limit across all queues remains, but only
+        shares the resource's pauses between queues. `unshare` removes that limit.
         """
         numbers = {
             name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)

@@ -105,8 +105,8 @@ def fields_of(schema: str) -> list[Field] | None:
 def button_field(fields: list[Field] | None) -> Field | None:
     """Return the field whose options can be shown as the form's submit buttons, or None.
 
-    The field must be the form's only field or its only required field. It must be a yes/no or multiple-choice
-    field with a few short labels.
+    The field must be the form's only field or its only required field. It must ask for yes or no, or for
+    exactly one of a few short options.
     """
     candidates = [field for field in fields or () if field.required or len(fields or ()) == 1]
     if len(candidates) != 1 or (field := candidates[0]).widget not in ("boolean", "choice"):
