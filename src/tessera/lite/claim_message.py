@@ -47,7 +47,10 @@ _MESSAGE = re.compile(r"\{" + ",".join(f'"{name}":{form}' for name, form in _FOR
 
 
 class LiteClaim(Struct, frozen=True, gc=False):
-    """An agent's request for a task, as written to the shared log that decides who asked first."""
+    """An agent's request for a task, as written to the shared log that decides who asked first.
+
+    The fields are encoded in this order, after the constants `type` and `version`. Do not reorder them.
+    """
 
     claim_id: str
     workspace: str
@@ -78,10 +81,9 @@ class Commitments:
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """Derive the id of the message stream (topic) that records who claims a role's tasks.
+        """Derive the id of a role's topic (its stream of claim messages) in the store's local log.
 
-        A role is a kind of agent, such as `reviewer`. The id has the form `0.0.N`, where N is 48 bits of the
-        keyed hash of `role_id`.
+        The id has the form `0.0.N`, where N is 48 bits of the keyed hash of `role_id`.
         """
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 

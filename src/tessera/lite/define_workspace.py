@@ -77,8 +77,8 @@ class RoleDefinition(Struct, frozen=True):
 def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]:
     """Create or update a role, such as `reviewer`, that agents can have and tasks can require.
 
-    Each role has its own log of task claims, called a topic, which cannot be changed later. Set `topic_id`
-    only to keep that log on the public Hedera ledger.
+    Each role has its own log of task claims, called a topic, which cannot be changed later. If the service
+    logs claims on the public Hedera ledger, a new role requires `topic_id`. Otherwise, omit `topic_id`.
     """
     return (yield VerbStep(_DEFINE_ROLE, RoleDefinition(request, log.is_local)))
 

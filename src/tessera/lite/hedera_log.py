@@ -4,7 +4,8 @@ A signed message has a fixed transaction id, and Hedera accepts each id at most 
 the signed message, and cannot create duplicates. Hedera reports the message's position first. Its timestamp
 can be read from the mirror node a few seconds later.
 
-Retries happen here, not in Hedera's SDK.
+Retries happen here, not in Hedera's SDK. The SDK's error messages are never passed on, because they can
+contain private keys.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ class HederaLog:
         return self._network.account
 
     def make_topic(self) -> Operation[str]:
-        """Create a Hedera topic and return its id. Only the configured private key can write to it."""
+        """Create a Hedera topic and return its id. Writing to it requires the configured submit key."""
         return (yield Work(self._network.create_topic, outside=True))
 
     def close(self) -> None:

@@ -73,7 +73,10 @@ class Mirror:
         return self._page(topic_id, limit, sequencenumber=f"gt:{after}")
 
     def since(self, topic_id: str, consensus_timestamp: str) -> list[TopicMessage]:
-        """Return the messages that Hedera added to a topic at or after `consensus_timestamp`."""
+        """Return the messages that Hedera added to a topic at or after `consensus_timestamp`.
+
+        At most `MIRROR_PAGE_MAX + PAGE_MAX` messages are returned.
+        """
         first = self._page(topic_id, MIRROR_PAGE_MAX, timestamp=f"gte:{consensus_timestamp}")
         if not first:
             return first

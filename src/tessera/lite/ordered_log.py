@@ -24,7 +24,7 @@ AppendResult: TypeAlias = "tuple[Proof, list[TopicMessage] | None]"
 class OrderedLog(Protocol):
     """A set of topics: append-only message streams that all readers see in the same order.
 
-    The methods that do I/O are generators. Call them with `yield from`. No method
+    The methods that do I/O are generators. Call them with `yield from` inside another operation. No method
     makes a network call during a transaction.
     """
 

@@ -163,7 +163,7 @@ def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 
 
 def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
-    """Return the highest message sequence number that the store has recorded for a topic, or 0.
+    """Return the highest sequence number that any stored claim has in a topic, or 0.
 
     `request` is the id of the topic (a stream of claim messages).
     """

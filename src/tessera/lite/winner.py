@@ -91,8 +91,8 @@ def winner(
     """Return the earliest claim in the log entries `rows` for `task` and `fencing_token`, or None.
 
     `task` is the hashed task id. An entry is ignored if it is malformed, was logged too long after its
-    creation, or has a sender that is not in `trusted`. `rows` must include every entry for this task and
-    token.
+    creation, or has a sender that is not in `trusted`. `rows` must have no gaps, and must start at or before
+    the first entry for this task and token.
     """
     commitment = task.encode()  # rows without this commitment need not be decoded
     return winners((row for row in rows if commitment in row.message), trusted).get((task, fencing_token))

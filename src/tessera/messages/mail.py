@@ -101,7 +101,8 @@ class Mail:
         """Deliver a message and record it in the sender's history of sent messages.
 
         If a send is interrupted, repeating it completes the original message instead of sending a second one.
-        Repeating a send that succeeded delivers a duplicate, unless you pass `idempotency_key`.
+        Without `idempotency_key`, this works only while the original is still pending. After that, a repeat
+        delivers a duplicate.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -318,8 +319,8 @@ class Mail:
 
         Raises:
             NotFound: The sender has no unfinished send.
-            InvalidState: The message was already delivered and saved as sent. The
-                sender's next send will clean up after it.
+            InvalidState: The message was already delivered and saved as sent. The sender's next send will
+                clean up after it.
         """
         return abandon.abandon(self.catalog, self.catalog.find(sender))
 

@@ -59,7 +59,8 @@ def recover(
 def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
     """Return the interrupted message if it was already recorded as sent, and otherwise None.
 
-    A message that is recorded as sent needs no more work, apart from deleting temporary files.
+    Such a message needs only the last steps of a send: writing its idempotency key file, if any, and deleting
+    its `pending/` copy and `active.json`.
     """
     active, record = intent.active, intent.record
     tip = ledger.tip(index) if intent.open else None

@@ -68,8 +68,8 @@ class Sender:
 def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draft) -> str:
     """Deliver a message from one agent to another and return its filename.
 
-    Retrying does not send a duplicate if the draft has an idempotency key, or if the previous try was
-    interrupted. The original filename is returned instead. Reusing a key with different content raises
+    A retry returns the original filename, instead of sending a duplicate, if the draft has an idempotency key
+    or the original is still pending after an interruption. Reusing a key with different content raises
     `IdempotencyConflict`.
 
     Raises `Unavailable` after a disk error, in which case it is safe to send again. May also raise

@@ -56,7 +56,11 @@ class WakeReceipt(Struct, frozen=True):
 
 
 class CoordinationEngineAdapter:
-    """A client that lets an external orchestrator send wake-up prompts to running agents."""
+    """A client that lets an external orchestrator send wake-up prompts to running agents.
+
+    Args:
+        socket: The path of the wake service's socket. Defaults to the current user's socket.
+    """
 
     def __init__(self, socket: str | Path | None = None) -> None:
         self._path = socket

@@ -249,6 +249,9 @@ def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
     """Return True if `named` is the id of an agent session that is not known to have ended.
 
     An unknown id gives True, and None gives False.
+
+    A send that names an ended session is not a request to move the prompt. For example, a prompt for session
+    A moves to B when A ends. Sending it to A again only repeats the original request.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

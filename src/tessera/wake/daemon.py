@@ -125,9 +125,10 @@ class Daemon:
                     await work_pending.wait()
 
     async def watch(self) -> None:
-        """Periodically check that the socket still exists, and read agents' receipts for prompts.
+        """Periodically collect acknowledgement files, and check that the socket is still in place.
 
-        An agent can acknowledge a wake-up prompt by leaving a file for the service.
+        Agents leave these files to acknowledge wake-up prompts. If the socket was removed or replaced, the
+        service stops.
         """
         while True:
             await asyncio.sleep(WATCH_SECONDS)

@@ -95,7 +95,7 @@ class Heartbeat(Request, frozen=True):
 
 
 class HookActivity(Request, frozen=True, rename={"hook_event": "event"}):
-    """A report that an agent received a prompt, ended its turn or asked for permission.
+    """A report of an agent's hook event, such as receiving a prompt or ending a turn.
 
     The agent's session is identified either by `endpoint_id` alone, or by `program`, `session_id` and `home`.
     `home` is the program's configuration directory.
@@ -112,7 +112,8 @@ class HookActivity(Request, frozen=True, rename={"hook_event": "event"}):
 class Detach(Request, frozen=True):
     """A request to unregister an agent session.
 
-    `resume_token` is the secret that registration returned. It is optional, but must match if given.
+    `resume_token` is the secret that registration returned, and must match if given. It is optional because
+    the service accepts only clients that run as the same user.
     """
 
     endpoint_id: Key

@@ -238,7 +238,7 @@ class Service:
         return response
 
     def _catch_up(self) -> None:
-        """Copy any wake-up prompts that are missing from `capture.jsonl` there from the database.
+        """Append to `capture.jsonl` any stored wake-up prompts that the file lacks.
 
         A write error does not block delivery. It is logged, and the next send tries again.
         """

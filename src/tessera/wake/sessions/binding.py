@@ -38,8 +38,9 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     that terminal's endpoint. Any other session gets a separate endpoint if it accepts messages, runs in a
     known repository and was not detached by the user.
 
-    Unfinished prompts move from a session's earlier endpoints to its current one. A prompt that cannot move
-    yet, for example during a delivery attempt, is moved by a later call.
+    Unfinished prompts move from a session's earlier endpoints to its current one, unless the same agent
+    process may already have received them. A prompt that cannot move yet, for example during a delivery
+    attempt, is moved by a later call.
     """
     # Of several sessions in one terminal, the outermost comes first.
     found = sorted(found, key=lambda entry: len(entry.ancestry))
@@ -88,8 +89,8 @@ def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
 def _terminal(found: Found, attached: list[EndpointRow]) -> EndpointRow | None:
     """Return the registered terminal in `attached` that an agent session runs in, or None.
 
-    A terminal matches if its process is the session's process or an ancestor of it. Failing that, a terminal
-    with the same name as the session matches.
+    A terminal matches if its process is the session's process or an ancestor of it. The nearest match wins.
+    If there is none, a terminal with the same name as the session is used.
     """
     by_process = {_process_of(row): row for row in attached}
     nearest = next((by_process[pid] for pid in found.ancestry if pid in by_process), None)

@@ -217,8 +217,8 @@ async def _release_held(session: Session, message_ids: set[str]) -> None:
 def _held(session: Session, message_ids: set[str]) -> str | None:
     """Return Codex's id for a wake-up prompt that is stuck in Codex's message queue, or None.
 
-    Only the first message in the paused queue is considered, and it must be one of `message_ids`. Return None
-    if the user's own messages are also waiting.
+    A prompt is stuck if it is first in the queue while the conversation is idle. Only the prompts in
+    `message_ids` are considered. Return None if the user's own messages are also waiting.
     """
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":

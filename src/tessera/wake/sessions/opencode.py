@@ -151,7 +151,7 @@ def _status(address: str) -> Status:
 
 
 async def deliver(session: Session, message_id: str, text: str) -> Result:
-    """Submit `text` to the session's current OpenCode conversation, or to a new one."""
+    """Submit `text` to the session's current opencode conversation, or to a new one."""
     return await asyncio.to_thread(_prompt, session, text)
 
 

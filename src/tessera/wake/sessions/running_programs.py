@@ -60,7 +60,8 @@ def _ports(process: psutil.Process) -> tuple[int, ...]:
     """Return the TCP ports that a process listens on. Raises `LookupError` if there are none.
 
     The lookup is slow, so results are cached. Raising keeps an empty result out of the cache, because an
-    agent may still be starting up.
+    agent may still be starting up. A reused PID does not match an old entry, because psutil also compares
+    process start times.
     """
     found = tuple(
         connection.laddr.port

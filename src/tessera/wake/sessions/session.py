@@ -34,7 +34,7 @@ class Session:
 
     @property
     def name(self) -> str:
-        """A unique name for the session, such as `claude SESSION_ID`."""
+        """The unique name of the session and of its endpoint, such as `claude SESSION_ID`."""
         return f"{self.program} {self.session_id}"
 
 
