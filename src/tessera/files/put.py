@@ -77,7 +77,8 @@ def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str
 class Upload:
     """An upload in progress, with its chunk count, size and running hash.
 
-    `stage_step(chunk)` must return a `VerbStep`: a request for the engine to store that chunk.
+    `stage_step(chunk)` must return a `VerbStep` whose operation checks the caller's permission and stores
+    that chunk.
     """
 
     def __init__(self, stage_step: Callable[[blobs.Chunk], VerbStep]) -> None:

@@ -1,4 +1,8 @@
-"""Helpers for tracking and writing the versions of records (JSON documents stored by key)."""
+"""Helpers for tracking and writing the versions of records (JSON documents stored by key).
+
+Some record stores are reserved for Tessera, so that callers cannot forge tombstones (the records of dead
+tasks).
+"""
 
 from __future__ import annotations
 

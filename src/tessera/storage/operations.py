@@ -17,7 +17,10 @@ from tessera.storage.port import Engine, Verb
 
 
 class VerbStep(Struct, frozen=True):
-    """Yielded by a multi-step operation to run `verb` in a write transaction and get its result."""
+    """Yielded by a multi-step operation to run `verb` in a write transaction and get its result.
+
+    The operation resumes once the result is durable, unless `verb` is marked `provisional`.
+    """
 
     verb: Verb
     ask: Any

@@ -161,8 +161,8 @@ class Engine(Protocol):
 class LoopWrites(Protocol):
     """Lets async application code run write operations on a store from its own event loop.
 
-    Application code may block that loop at any time, so an implementation must never need the loop to release
-    a database lock.
+    Application code may block that loop at any time. An implementation must therefore be able to release its
+    database locks even while the loop is blocked.
     """
 
     def submit(self, verb: Verb, *args: Any) -> Awaitable[Any]:

@@ -77,9 +77,10 @@ class Audit:
     def __init__(self, removed: int = 0, restores: Mapping[int, int] = MappingProxyType({})) -> None:
         """Start checking the event log.
 
-        `removed` is the number of events that retention deleted. Restoring a backup makes event numbers jump,
-        and `restores` lists those expected gaps: `{9000: 41}` means that event 9000 directly follows event
-        41.
+        Args:
+            removed: The number of events that retention deleted.
+            restores: The jumps in event numbers that restoring a backup has caused. For example,
+                `{9000: 41}` means that event 9000 directly follows event 41.
         """
         self._tasks: dict[int, _History] = {}
         self._removed, self._restores = removed, restores

@@ -58,8 +58,8 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
     page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
 
-    Set `format` to 4, the latest. Use a lower number only if an older version of Tessera must import the
-    result.
+    Set `format` to 4 for a complete export. Earlier formats omit the data that older versions of Tessera
+    cannot import.
     """
     grants.require_admin(caller)
     if request.format < (needed := LATER_PARTS.get(request.what, 1)):

@@ -240,9 +240,12 @@ def removed(
 ) -> dict[int, RemovedEntry]:
     """Return export entries for tasks that the retention policy has deleted.
 
-    A deleted task leaves behind one receipt (proof of the outcome) per finished attempt, and `leaves` is one
-    page of these receipts. A task is exported with the page that holds its final receipt. The returned dict
-    is keyed by that receipt's number.
+    A deleted task leaves behind receipts that record its results and how it ended. `leaves` is one page of
+    these receipts. A task is exported with the page that holds its final receipt. The returned dict is keyed
+    by that receipt's number.
+
+    Tasks that still exist and have lost only their outputs are skipped. Their receipts are exported with
+    their results.
     """
     last = {
         removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues

@@ -50,10 +50,10 @@ class Feeds:
         return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
-        """Queue an exported entry of a feed (an append-only stream) for writing to the store.
+        """Add an exported entry of a feed (an append-only stream) to the import plan.
 
         The entry is either an item or a jump in the feed's item numbers. Returns False if the store already
-        has it.
+        has the entry.
         """
         grants.require_store_scope(self._plan.caller)
         feed = self._feeds[entry.feed]

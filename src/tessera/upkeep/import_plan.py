@@ -119,7 +119,10 @@ class Plan:
         self._rows[statement].append(SimpleNamespace(**fields | values))
 
     def count(self, change: UncountedChange) -> None:
-        """Queue a write that adds `change` to a queue's statistics. A future `change.at` becomes now."""
+        """Plan a write that adds `change` to a queue's statistics.
+
+        If `change.at` is in the future, the current time is used instead.
+        """
         self.add("add_statistics_change", change, at=max(0, min(change.at, self.tx.now)))
 
     def then(self, step: Callable[[], object]) -> None:
@@ -135,10 +138,10 @@ class Plan:
         return self._relatives.setdefault(task_id, Relatives(task_id))
 
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
-        """Queue a write that makes the task `other_id` a dependency of the task `task_id`.
+        """Plan a write that makes the task `other_id` a dependency of the task `task_id`.
 
-        If `is_child` is 1, `other_id` becomes a child of `task_id` instead. This is for a task created by
-        retrying a failed parent, which takes over that parent's children.
+        If `is_child` is 1, `other_id` becomes a child of `task_id` instead. This is needed after a requeue,
+        which replaces a task with a new one that inherits its children.
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)

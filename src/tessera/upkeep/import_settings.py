@@ -57,7 +57,7 @@ class Settings:
         self._new_pauses: dict[str, dict[tuple[str, str], Pause]] = {}
 
     def take(self, entry: Setting) -> bool:
-        """Queue an exported setting for writing. Return False instead if the store already has it."""
+        """Add an exported setting to the import plan. Return False if the store already has it."""
         match entry:
             case InstructionsEntry():
                 return self._take_instructions(entry)
@@ -69,7 +69,7 @@ class Settings:
                 return self._take_cost(entry)
 
     def close(self) -> None:
-        """Queue the writes for the imported queue pauses. Call this after the last `take()`."""
+        """Add the imported pauses to the import plan. Call this after the last `take()`."""
         plan = self._plan
         for name, pauses in self._new_pauses.items():
             plan.then(

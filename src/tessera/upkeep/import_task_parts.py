@@ -292,9 +292,10 @@ class TaskParts:
         return True
 
     def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
-        """Queue a question, note or LLM call record with the id `name` for writing, and return True.
+        """Add a question, note or LLM call record with the id `name` to the import plan.
 
-        If the store already has it, do nothing and return False.
+        Returns False if the store already has it. Raises `LeftOut` if the id belongs to another task's data,
+        or if the store's copy is older.
         """
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
         if (found := self._named.get((kind, name))) is not None:

@@ -126,8 +126,8 @@ class TimeFigures(Answer, frozen=True):
     """Measurements of how far the store's clock and timed work are lagging.
 
     `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp. `late` has
-    each queue's backlog of expired leases and due retries. `reaped_seconds_ago` is the time since `reap` last
-    cleared that backlog, or null if it never has.
+    each queue's backlog of expired leases and overdue tasks. `reaped_seconds_ago` is the time since `reap`
+    last finished, or null if it never has.
     """
 
     clock_behind_seconds: float

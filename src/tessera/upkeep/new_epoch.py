@@ -28,7 +28,7 @@ from tessera.upkeep.rows import RestoreSizes
 
 
 def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: str) -> Epoch:
-    """Invalidate everything issued before a restore, and record the restore in the event log.
+    """Invalidate a restored store's leases and fencing tokens, and record the restore as an event.
 
     Leases are released without counting a failure, and unused approvals expire. Fencing tokens, feed cursors
     and event numbers skip ahead, so that no earlier value is reused.

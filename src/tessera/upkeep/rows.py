@@ -264,7 +264,7 @@ class ExportedLeaf(Row, frozen=True):
 class LeafKey(Row, frozen=True):
     """The hashed idempotency key of a result, kept after the result's task was deleted.
 
-    `leaf` is the row number of the result's receipt (its hash).
+    `leaf` is the number of the result's receipt in the Merkle tree.
     """
 
     leaf: int

@@ -21,8 +21,9 @@ _PAUSE_SECONDS = 0.2
 def committed(database: Database, writer: str, number: int) -> bool:
     """Find out whether a transaction committed, after its connection was lost.
 
-    Every transaction writes a row with its connection's name (`writer`) and its sequence `number`. This looks
-    for that row, so it works even after a restart or failover.
+    Every transaction that writes also inserts a marker row, keyed by its connection's name (`writer`) and its
+    sequence `number`. The check looks for that row, so it works even after a restart or failover. If the row
+    is missing, the check inserts a placeholder that keeps the transaction from committing later.
 
     True means committed and on disk. False means that the transaction did not commit and never will. Raises
     `UnknownOutcome` if the database does not respond in time.

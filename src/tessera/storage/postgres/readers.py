@@ -124,7 +124,8 @@ class Readers:
     def _take(self) -> Pipeline | None:
         """Take an idle connection from the pool, or return None if the caller should open a new one.
 
-        If the pool is full and every connection is busy, this waits for one.
+        None means that a slot in the pool is now reserved for the new connection. If the pool is full and
+        every connection is busy, this waits, and raises `Unavailable` after a timeout.
         """
         with self._changed:
             free = self._changed.wait_for(

@@ -1,7 +1,7 @@
 """Sends many prepared statements to PostgreSQL in one round trip.
 
-This uses psycopg's pipeline mode without psycopg's cursors, which cuts the cost of a statement from about 100
-µs to a few µs. `send()` starts the queued statements without waiting, so that the client can keep working.
+This uses psycopg's pipeline mode without psycopg's cursors. A statement then costs a few µs instead of about
+100 µs. `send()` starts the queued statements without waiting, so that the client can keep working.
 
 Each round trip ends with a pipeline sync point, which lets the server time out the transaction if the client
 stalls afterwards.

@@ -26,7 +26,11 @@ _IN_USE = "the store is in use: stop every process that has it open, then restor
 
 @contextmanager
 def refusals() -> Iterator[None]:
-    """Convert SQLite and OS errors raised in the `with` block to `Unavailable`."""
+    """Convert SQLite and OS errors raised in the `with` block to `Unavailable`.
+
+    The block must never leave a file half changed, because most of these errors tell the caller that nothing
+    was changed.
+    """
     try:
         with store_files.translate_os_errors():
             yield

@@ -53,10 +53,12 @@ class GroupCommit:
         return len(self._waiting)
 
     def join(self, waiter: Waiter, seconds: float = -1) -> bool:
-        """Wait for a turn to write. Return True if this thread must now run the batch, as the leader.
+        """Wait for a turn to write. Return True if this thread is now the leader, which runs the batch.
 
-        Returns False if another thread has run `waiter`'s operation, or if `seconds` have passed (-1 means no
+        Returns False if another thread has run `waiter`'s job, or if `seconds` have passed (-1 means no
         timeout). A leader must call `leave` when it is done.
+
+        To get exclusive use of the write connection, pass a `waiter` that has no job.
         """
         with self._mutex:
             if self._leader is None:

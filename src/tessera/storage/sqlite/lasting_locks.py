@@ -246,8 +246,8 @@ _mutex = threading.Lock()
 def hold(path: str, make: Callable[[], None]) -> LastingLocks:
     """Acquire this process's file locks on the store at `path`, or share them if they are already held.
 
-    Call `release_locks` when done. If there is no database in WAL mode at `path` yet, `make()` is called to
-    create one before the locks are taken.
+    Call `release_locks` when done. If there is no database in WAL mode at `path` yet, `make()` is called
+    first to set one up. SQLite cannot switch to WAL mode once these locks are held.
     """
     with _mutex:
         locks = held(path)
@@ -313,10 +313,11 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
 
 
 def name_lock_offset(path: str) -> int:
-    """Return which byte of the database file to lock, to announce the path that this process uses.
+    """Return which byte of the database file to lock, to announce which -shm file this process uses.
 
-    Different paths to one store, such as hard links, give different offsets. A process can therefore detect
-    that the store is also open under another path, which is unsafe.
+    The offset is a hash of the -shm file's inode. A process that opens the store under another name, such as
+    a hard link, gets its own -shm file and locks a different byte. Other processes can thus detect this
+    unsafe situation.
     """
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))
