@@ -4,8 +4,8 @@ A signed message has a fixed transaction id, and Hedera accepts each id at most 
 the signed message, and cannot create duplicates. Hedera reports the message's position first. Its timestamp
 can be read from the mirror node a few seconds later.
 
-Retries happen here, not in Hedera's SDK. The SDK's error messages are never passed on, because they can
-contain private keys.
+Retries happen here, not in Hedera's SDK. Avoid passing on the SDK's error messages, because they can contain
+private keys.
 """
 
 from __future__ import annotations
