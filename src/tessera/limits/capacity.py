@@ -58,7 +58,8 @@ class Hold(Struct, frozen=True):
         """A substring that SQL searches for to find the tasks that need this resource.
 
         Each task stores its resources as a JSON array, such as `["+api","+db"]`, where `+` means shared
-        access. The substring for shared access to `db` is `,"+db"`.
+        access. The substring for shared access to `db` is `,"+db"`. The query replaces the array's `[` with a
+        comma, so that the first entry can match too.
         """
         return "," + json_text((INSIDE if self.mark == USED_INSIDE else self.mark) + self.resource)
 
@@ -92,10 +93,10 @@ class Capacity:
     def read(self, groups: Sequence[GroupRow]) -> list[str]:
         """Load the usage of the resources that the tasks in `groups` need.
 
-        Return the names of the newly loaded resources.
+        Return the names that had not been loaded before this call.
 
         On PostgreSQL, another transaction may have locked a resource's row. Only the first call waits for
-        such rows. Later calls leave them unloaded, to avoid a deadlock.
+        such rows. Later calls leave them unloaded, because taking locks out of order could deadlock.
         """
         names = {name for group in groups for _, name in resources.marked(group.uses)}
         new = sorted(name for name in names if ("", name) not in self.usages)
@@ -163,6 +164,8 @@ class Capacity:
 
         Tasks must not overtake a task that is waiting to lock one of these resources, so the result is the
         waiting task's sort key. If no task is waiting, return `LAST`, which sorts after every key.
+
+        This checks only reservations. First check that the resources themselves are available.
         """
         return self._first_request(uses)[0]
 
@@ -204,7 +207,11 @@ class Capacity:
         return hold
 
     def _hold(self, name: str, mark: str, until: int, after: str = "") -> Hold:
-        """Build a `Hold`, which records that a task must wait for the resource `name`."""
+        """Build a `Hold`, which records that a task must wait for the resource `name`.
+
+        A lock on a parent such as `src` blocks every task that uses `src/api`, so the mark becomes
+        `USED_INSIDE`. A pause on `src` blocks only the tasks that lock `src/api`, so the mark stays `INSIDE`.
+        """
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:

@@ -159,7 +159,7 @@ class Reservations:
 
 
 def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
-    """Add `tasks` to the wait list of each exclusive lock that they need.
+    """Reserve each exclusive lock that `tasks` need, by storing a lock request.
 
     The tasks must already be saved in the database, in the `ready` state and with no start delay.
     """
@@ -169,7 +169,7 @@ def request(tx: Transaction, tasks: Iterable[Requesting]) -> None:
 
 
 def fulfil(tx: Transaction, tasks: Iterable[Requesting]) -> None:
-    """Stop `tasks` from waiting for their locks, now that they are leased and hold the locks."""
+    """Remove the lock requests of `tasks`, now that they are leased and hold their locks."""
     if requests := [_Request(task.task_id, mark + name) for task in tasks for mark, name in _locks(task)]:
         tx.save_any("remove_lock_requests", requests)
 

@@ -77,8 +77,8 @@ def shared_limits(
 ) -> SharedLimits:
     """Get the limits that apply across all queues, and the usage of each limited resource.
 
-    The full list is paginated, and needs an admin key that covers all queues. Looking up the limit for a
-    single `resource` does not need an admin key.
+    This needs an admin key that covers all queues. The usage is paginated. Looking up only the limit for one
+    `resource` does not need an admin key.
     """
     if request.resource is not None:
         rule = SharedRules(tx).of(request.resource) if grants.sees_workspace(caller, None) else None

@@ -70,8 +70,8 @@ class SharedUsage:
     def update(self, row: LimitStateRow) -> None:
         """Replace one queue's counters with the newer `row`, and adjust the total for all queues.
 
-        This is needed on PostgreSQL, where a concurrent transaction can end a lease after the counters were
-        loaded.
+        On PostgreSQL, another transaction can end a lease after the counters were loaded. If that lease still
+        counted, it could mark tasks as blocked, and nothing would ever unblock them.
         """
         if (old := self.rows.get(row.queue)) is not None:
             self.leased += row.leased + row.alone - old.leased - old.alone
@@ -151,9 +151,9 @@ class SharedResources:
     ) -> None:
         """Create an empty cache.
 
-        Pass `require_current` when claiming tasks, and omit it for read-only use. It is called for each queue
-        that is using a fully occupied resource, and must raise `Overdue` if that queue has expired leases to
-        clean up.
+        Pass `require_current` when claiming tasks. It is called for each queue that is using a fully occupied
+        resource, and must raise `Overdue` if that queue has expired leases to clean up. Omit it for read-only
+        use, which ignores the order in which queues wait for a resource.
         """
         self._tx = tx
         self._require_current = require_current
@@ -187,7 +187,8 @@ class SharedResources:
         `needed` lists all the resources that the blocked task needs. The queue gets the same seniority in all
         of their lines, so that two queues cannot each be first in one line and block each other.
 
-        A resource is skipped if `queue` has already started a task on it in this transaction.
+        A resource is skipped if `queue` has started a task on it in this transaction, because the queue's
+        workers may now be busy.
         """
         turns = [turn for name in needed if name in self.usages for turn in self.usages[name].turns]
         last = max([self._tx.now, *(turn.since + 1 for turn in turns)])

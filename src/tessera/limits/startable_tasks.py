@@ -72,9 +72,9 @@ class Start(Struct, frozen=True):
 def first_start(tx: Transaction, queue: QueueRow, filters: Filters) -> Start | None:
     """Find the next task to start, using as few queries as possible.
 
-    This fast path checks only per-resource limits. Do not use it if there is a limit on the whole queue, on a
-    task kind, or across queues. Return None if the fast path cannot decide, in which case the caller must run
-    the full search.
+    This fast path checks only per-resource limits. Do not use it if tasks take exclusive locks, or if there
+    is a limit on the whole queue, on a task kind, or across queues. Return None if the fast path cannot
+    decide, in which case the caller must run the full search.
     """
     kinds, effects = filters
     lanes = tx.one("lanes_matching", queue=queue.queue, kinds=kinds, effects=effects).value
@@ -574,8 +574,9 @@ class StartableTasks:
     def _reopen_more(self, filters: Filters, above: int) -> None:
         """Restart the claim if it overlooked tasks that are still marked as blocked but could now start.
 
-        This raises `Overdue`, which makes the engine unblock a batch of the tasks and retry the claim. Only
-        tasks with a priority higher than `above` count.
+        This raises `Overdue`, which makes the engine unblock a batch of the tasks and retry the claim. The
+        batches double in size, so the total work stays linear. Only tasks with a priority higher than `above`
+        count.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):

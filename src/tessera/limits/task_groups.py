@@ -117,7 +117,7 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 
 
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
-    """Make newly ready tasks visible to claims, and add them to the wait lists of their locks.
+    """Make newly ready tasks visible to claims, and reserve the locks that they need.
 
     Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
     claimable task changes. Tasks that use no resources are ignored, because claims always see them.

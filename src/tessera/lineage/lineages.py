@@ -61,8 +61,8 @@ class Lineages:
     def current(self, serial: int) -> int:
         """Return the serial (row number) of the current task in a chain of requeues.
 
-        The first of these that exists is current: an unfinished task, a successful task that only cancelled
-        tasks follow, or the newest task.
+        An unfinished task is current, if there is one. Otherwise a successful task is current, if all later
+        tasks were cancelled. Otherwise the newest task is current.
         """
         members = self.members(serial)
         if not members:

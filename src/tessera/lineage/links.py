@@ -117,10 +117,10 @@ def waiters_of(
 ) -> dict[int, list[Link]]:
     """Find the parents and dependents of the failed tasks in `serials`.
 
-    Only parents and dependents in one of the `waiter_states` are included.
+    Only parents and dependents in one of the `waiter_states` are included. A task that was never requeued is
+    assumed to have failed. For a task in a chain of requeues, every failed task in the chain is checked.
 
-    A task and its replacements from earlier requeues are treated as one task. The result maps the serial (row
-    number) of the original task to the links found.
+    The result maps the serial (row number) of each chain's original task to the links found.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()

@@ -33,8 +33,9 @@ _INPUTS_REMOVED: Final = (
 class Selected(Struct, frozen=True):
     """One task to requeue, with the `new` task that will replace it.
 
-    `task_id` is the id that the caller gave. `source` is the row to copy. The two refer to different tasks
-    only if `task_id` has been requeued before, in which case `source` is its latest replacement.
+    `task_id` is the id to report to the caller. `source` is the row to copy. The two refer to different tasks
+    only if `task_id` has been requeued before, in which case `source` is the current task in that chain of
+    requeues.
     """
 
     task_id: str

@@ -59,8 +59,8 @@ class Succession:
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
         """Create the replacement tasks, linked into the workflow in place of the originals.
 
-        Each replacement gets a `requeued` event. The event includes `event_data`, except for children that
-        had been cancelled along with their parent.
+        Each replacement gets a `requeued` event that includes `event_data`. The data is left out for a child
+        that is requeued only because it was cancelled along with its parent.
         """
         if not self._new:
             return

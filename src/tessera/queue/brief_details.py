@@ -17,7 +17,8 @@ def of_brief(brief: str, place: str) -> Details:
     """Parse a task's input into a title, a description and structured data.
 
     `brief` must be JSON of the form `{"title": ..., "brief": ..., "input": ...}`, where `input` is optional.
-    Otherwise raise `InvalidRequest`. `place` is the task's location in the request, for the error message.
+    Otherwise raise `InvalidRequest`. The error message names `place`, the task's location in the request, and
+    never quotes the input.
     """
     try:
         return msgspec.json.decode(brief, type=Details)

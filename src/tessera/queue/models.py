@@ -726,8 +726,8 @@ class SubmittedAndClaimed(Answer, frozen=True):
 
     Each result is either a receipt or an error (a problem details object).
 
-    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. This response never reports a claim
-    error: the delay is 0 instead, and `claim_batch` returns the error.
+    If `leases` is empty, claim again after `retry_after_seconds`. A delay of 0 means that the claim could not
+    run or failed. Call `claim_batch` to get the tasks or see the error.
     """
 
     results: list[Receipt | dict[str, Any]]

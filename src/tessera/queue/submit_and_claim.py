@@ -75,8 +75,8 @@ def submit_and_lease(
 def _may_share(tx: Transaction, claims: Claims) -> bool:
     """Return True if any of the claims may be subject to a cross-queue limit.
 
-    Such a claim may have to wait for a global lock. `submit_and_claim` therefore saves its task results
-    before claiming, so that the wait does not delay them.
+    Such a claim needs a global lock, and submits must not wait for that lock. `submit_and_claim` therefore
+    writes the task results first, and then tries the claims as a separate step.
     """
     names = {name for _, each in claims if each.limit for name in (each.queue, *(each.queues or ())) if name}
     return shared_usage.apply_to(tx, (tx.one("queue_named", name=name) for name in sorted(names)))
@@ -103,8 +103,9 @@ def _lease_afterwards(
 ) -> list[Any]:
     """Run the claim part of each `submit_and_claim` request, once the submit part is written.
 
-    Return each claim's outcome. If the database cannot run the claims now (Cloudflare D1 cannot read after a
-    write), every outcome is None, and the workers must claim again.
+    Return each claim's outcome. If the database cannot run the claims now, every outcome is None, and the
+    workers must claim again. Cloudflare D1 can never run them, because it cannot read after a write.
+    PostgreSQL skips them if they could deadlock.
     """
     claims = [
         (caller, similar_claims.claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))

@@ -84,7 +84,7 @@ class Inheritance:
     def load(self, queues: Mapping[int, int]) -> None:
         """Load the `unique_key` of each task to requeue, and find which task holds that key now.
 
-        `queues` maps each task's serial (row number) to the id of its queue.
+        `queues` maps each task's serial (row number) to the id of the queue that its replacement will join.
         """
         wanted: dict[int, set[str]] = {}
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
@@ -95,8 +95,8 @@ class Inheritance:
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
         """Return a copy of `new`, the replacement for a failed task, with that task's `unique_key`.
 
-        `lineage` lists the serials (row numbers) of the failed task and its earlier runs, and must have been
-        passed to `load`. Raise `InvalidState` if another task now holds the key.
+        `lineage` lists the serials (row numbers) of all tasks in the failed task's chain of requeues. Pass
+        them to `load` first. Raise `InvalidState` if another task now holds the key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:

@@ -160,8 +160,8 @@ class Plan(Struct, frozen=True):
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
     """Work out which tasks to create for the due schedules in `page`, and which earlier runs to cancel.
 
-    The plan may cover only the first few schedules, for example if two of them affect the same task. The rest
-    stay due, and a later call handles them.
+    The plan may cover only the first few schedules, if a task is rejected or two schedules affect the same
+    task. The rest stay due, and a later call handles them.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
     while True:

@@ -124,7 +124,8 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange
     """List the tasks that a bulk requeue, cancel, dismissal or edit affected.
 
     `tessera tasks undo` uses the list to reverse the change. The tasks are found in the event log, and each
-    call searches up to 500,000 events.
+    call searches up to 500,000 events. Cancelled tasks are listed oldest first, so each comes after its
+    dependencies.
     """
     grants.require_admin(caller)
     last = tx.one("last_seq").value or 0

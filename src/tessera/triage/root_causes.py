@@ -48,7 +48,7 @@ def root_causes(
     """Nest each group of failures under the failure that triggered it, and return the top level.
 
     For example, parents that died because a child died are listed under the child's error. The largest root
-    cause comes first. Access is not checked, so pass only groups that the caller may see.
+    cause comes first. Access is not checked, so pass only groups that `failures` returned to the same caller.
     """
     by_task = {group.last_task_id: group for group in groups[:GROUPS_MAX]}
     rows: list[FailedInput] = tx.all("failed_inputs", task_ids=json_text(list(by_task))) if groups else []

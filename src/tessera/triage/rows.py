@@ -47,7 +47,8 @@ class HandledDead(Row, frozen=True):
     """A dead task that may no longer need attention.
 
     If `cancel_reason` is set, a user has dismissed the task. If not, the task is part of a chain of requeues,
-    and needs no attention unless it is the last in the chain. `name` is the name of the task's queue.
+    and needs attention only if it has no replacement or all were cancelled. `name` is the name of the task's
+    queue.
     """
 
     name: str
