@@ -363,7 +363,8 @@ class App:
             A context manager that yields the running worker.
 
         Raises:
-            TesseraError: The app's queues could not be set up, or the worker failed.
+            TesseraError: The app's queues could not be set up, or the worker failed. `Handle.result` also
+                raises the worker's error.
         """
         worker = self._worker_with_notices(queues, parallel)
         thread = BackgroundWorker(worker)

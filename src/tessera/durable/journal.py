@@ -33,7 +33,8 @@ class Journal:
 
     Attributes:
         recorded: The steps that earlier attempts recorded, by key, oldest first. Filled by `open`.
-        scope: The journal's random id, from which the steps' idempotency keys are derived.
+        scope: The journal's random id, from which the steps' idempotency keys are derived. It is the same
+            in all attempts, and after a requeue that keeps the steps.
     """
 
     def __init__(self, held: HeldLease) -> None:

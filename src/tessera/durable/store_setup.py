@@ -53,7 +53,7 @@ class StoreSetup:
     ) -> None:
         """Prepare to bring the store in line with an app's declarations. Nothing is written until `apply`.
 
-        `owner` is the app's name. `settings` are the queue settings for all of the app's queues.
+        `owner` identifies the app. `settings` are the queue settings for all of the app's queues.
         """
         self._store, self._owner, self._settings = store, owner, settings
         self._most_attempts = max((task.attempts or 0 for task in tasks), default=0)

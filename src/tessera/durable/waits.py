@@ -183,6 +183,9 @@ class Waits:
 
         The dict is keyed by the approval's `Call.key`, and each list is oldest first. The task is parked
         (waits for input) once per question, and may have to ask again, such as after an invalid answer.
+
+        A question is recorded before the task is parked. After a crash in between, the journal can hold two
+        records with the same park number, and the later one is used.
         """
         entries = self._execution.journal.recorded.values()
         parks = {entry.output["park"]: entry.output for entry in entries if entry.key.startswith(_PARK)}

@@ -58,8 +58,8 @@ class LiteMethods:
             topic_id: The role's topic, which cannot be changed later. Defaults to a new topic in the
                 store's built-in log.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: For a topic on the Hedera public ledger, the accounts that may post claims. Messages
-                from other accounts are ignored.
+            accounts: The accounts that are trusted to post claims to the topic. Messages from other
+                accounts are ignored. If the list is empty, only the store's own account is trusted.
 
         Returns:
             The role.
@@ -168,6 +168,18 @@ class LiteMethods:
 
         The claim is posted to an ordered log that the competing agents share. If several agents claim the
         same task, the order of their messages determines who gets it.
+
+        Args:
+            queue_id: The queue's name.
+            agent_id: The claiming agent's id.
+            idempotency_key: A unique key for this attempt. Repeating it returns the same response.
+            role_ids: The agent's roles to claim with (each task requires one). Defaults to all of them.
+            lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
+                setting if the role has none.
+
+        Returns:
+            `Claimed` with the lease and proof that this claim won, `NoTasks`, or `Rejected` with a reason.
+            Each has a `status`.
         """
         return self._call(
             "claim_next",

@@ -83,6 +83,8 @@ class RecallMethods:
     def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
         """Search for saved procedures ("reflexes") and past failures that are relevant to a task.
 
+        The procedures are the records in the record store `tessera.reflexes`.
+
         Args:
             query: A description of the work.
             limit: The maximum number of results, up to 100.

@@ -266,8 +266,7 @@ class Tessera(
                 title: A label for task lists. Derived from the brief by default.
                 priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
                 effect_class: The task's allowed side effects: "read" (default), "write-internal",
-                    "write-repo" or
-                    "public".
+                    "write-repo" or "public".
                 task_id: Your own id for the task. If the queue already has a task with this id, nothing
                     changes.
                 depends_on: The ids of up to 100 tasks that must end before this one starts.

@@ -53,7 +53,10 @@ class Item:
 
 
 class Remark(NamedTuple):
-    """A note or warning for the user about something that the plan parser ignored or guessed."""
+    """A note or warning for the user about something that the plan parser ignored or guessed.
+
+    A parser must add a remark whenever it drops part of a plan.
+    """
 
     place: Place
     text: str

@@ -39,7 +39,7 @@ class Counts:
     """The result of comparing a plan with the tasks in a queue.
 
     `statuses` gives the status of each unfinished plan item, such as new or already queued. `unlisted` holds
-    the queue's tasks that came from another plan, or whose item was removed from this plan.
+    the queue's unstarted tasks that came from another plan, or whose item was removed from this plan.
     """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
@@ -213,8 +213,8 @@ class _Changes:
     def _cancel_replaced(self) -> None:
         """Cancel the old versions of replaced tasks, and any no-op "join" tasks that wait for them.
 
-        The join tasks are cancelled first. Otherwise, cancelling a dependency would count as its end and let
-        the join task start.
+        Dependents are cancelled before their dependencies. Otherwise a dependent could start, because a task
+        becomes ready when its dependencies are cancelled.
         """
         obsolete: dict[str, None] = {}
         for task in self._stored.by_id.values():

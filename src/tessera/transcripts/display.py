@@ -18,9 +18,8 @@ class Block(NamedTuple):
     Attributes:
         entry: The stored entry.
         text: The entry's text, without control characters.
-        about: A label for the step or command that produced the entry. Empty if the previous entry already
-            made it
-            obvious.
+        about: A label for the step or command that produced the entry. Empty if the entries above
+            already show which one it is.
         continues: True if the text continues the previous entry, as in streamed output.
     """
 

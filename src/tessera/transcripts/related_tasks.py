@@ -1,7 +1,7 @@
 """Find the tasks that a swarm creates to carry out one task added by the user.
 
 These are its requeues, its merge tasks ("landings") and its rework tasks, which return the branch to the
-agent for changes. Their ids derive from the original id:
+agent for changes. The ids of merge and rework tasks derive from an earlier task's id:
 
 - `land:ID` merges the agent's branch.
 - `tick:ID` ticks off the task in its plan file.
@@ -53,8 +53,8 @@ def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
     The series starts with the task that the user added, followed by its retries, merge tasks and rounds of
     requested changes. Tasks that the caller cannot read are left out.
 
-    If all the returned tasks have ended, the list is final, because a task's follow-up is enqueued before the
-    task ends.
+    If all the returned tasks have ended, the list is final. This holds because a follow-up is enqueued before
+    its predecessor ends, and is looked up after the predecessor has been read.
     """
     own = lineage = _lineage(lookup, task_id)
     while lineage and (derived := _DERIVED.fullmatch(lineage[0].task_id)):

@@ -24,8 +24,8 @@ class TranscriptRow(Row, frozen=True):
 class TranscriptEnd(Row, frozen=True):
     """The end of a task's transcript, where the next entry will be appended.
 
-    `position`, `attempt` and `number` describe the last entry. `used` is how much of its size limit the
-    attempt has used, in bytes, including a fixed overhead per entry.
+    `position`, `attempt` and `number` describe the last entry. `used` is the number of bytes that the attempt
+    has appended, including trimmed entries and a fixed overhead per entry.
     """
 
     position: int

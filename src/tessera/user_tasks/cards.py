@@ -34,8 +34,8 @@ class Dependency(Struct, frozen=True):
 class Card(Struct, frozen=True):
     """The summary of one user-added task on the swarm's kanban board.
 
-    `task_id` is the id of the original task. `last_id` is the id of its latest follow-up task, such as a
-    retry or a merge. The state of that latest task decides the card's column.
+    `task_id` is the id of the original task. `last_id` is the id of the task that decides the card's column:
+    the latest follow-up, such as a retry or a merge, or else the original task.
     """
 
     task_id: str

@@ -1,4 +1,4 @@
-"""Read a swarm's tasks from the store, with their follow-up tasks, such as retries and merges."""
+"""Read a swarm's tasks from the store, with their originals and follow-ups, such as retries and merges."""
 
 from __future__ import annotations
 

@@ -157,7 +157,7 @@ def _legend(table: Table) -> dict[str, str]:
 def _is_reference(table: Table) -> bool:
     """Return True if the table is a legend or a version history, and not a list of tasks.
 
-    A table with a column such as "Task" or "Action item" always counts as a list of tasks.
+    Return False for any table with a column such as "Task" or "Action item".
     """
     names = {marks.words(name) for name in table.columns}
     heading = marks.words(table.section.title)
