@@ -34,7 +34,8 @@ def text_for(review: Review) -> str:
 def schema_for(review: Review) -> dict[str, Any]:
     """Return the JSON Schema for a person's answer to `review`.
 
-    The schema requires the id of the reviewed commit, so an answer about another commit is rejected.
+    The schema requires the id of the reviewed commit, so an answer about another commit is rejected. It also
+    contains the diff's hash, so each commit and diff has a different schema.
     """
     text = {"type": "string", "maxLength": COMMENT_CHARS_MAX}
     fields = {"file": text, "line": {"type": "integer", "minimum": -(2**31), "maximum": 2**31}, "text": text}

@@ -127,7 +127,7 @@ def description(question: Question) -> tuple[str, str]:
 def is_reserved(text: str) -> bool:
     """Return True if `text` could be mistaken for Tessera's own report of a blocked task.
 
-    Those reports are recognized by their fixed closing text.
+    Older releases marked those reports only by a fixed closing text, which is still recognized.
     """
     return text.endswith(problems.RELEASED_ENDING)
 

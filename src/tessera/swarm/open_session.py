@@ -171,7 +171,8 @@ def _run(command: list[str], directory: Path, env: Mapping[str, str]) -> int:
 def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> Iterator[Worktree]:
     """Context manager that yields the worktree in which a task's `attempt` ran.
 
-    If that worktree is gone, yield a temporary worktree of the attempt's branch instead.
+    If that worktree is gone, yield a temporary worktree of the attempt's branch instead. The user's checkout
+    is never yielded.
     """
     path, worktrees = Path(attempt.path), repository.worktrees
     worktree = worktrees.find(path.name)

@@ -45,8 +45,8 @@ def sign(payload: bytes, secret: bytes) -> bytes:
 def open_envelope(content: bytes) -> tuple[bytes, str]:
     """Verify a DSSE envelope's signature, and return its payload and the signer's public key.
 
-    Raise `ValueError` if the envelope is invalid or was modified. `content` must match the output of `sign`
-    byte for byte, so even reformatted JSON is rejected.
+    Raise `ValueError` if the envelope is invalid or was modified. The signature covers only the payload, so
+    `content` must also match the output of `sign` byte for byte. Even reformatted JSON is rejected.
     """
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey

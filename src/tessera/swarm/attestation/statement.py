@@ -36,7 +36,10 @@ class Task(_Part, frozen=True):
 
 
 class Receipt(_Part, frozen=True):
-    """Identifies the result that an agent submitted, by task id, hash and time of submission."""
+    """Identifies the result that an agent submitted, by task id, hash and time of submission.
+
+    If the work was returned for changes, `task_id` is the follow-up task, not the user's original task.
+    """
 
     task_id: str
     fencing_token: int

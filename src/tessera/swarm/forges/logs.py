@@ -19,7 +19,10 @@ _GROUP: Final = re.compile(r"^(?:##\[(?:end)?group\]|::(?:end)?group::)")
 
 
 def end_of(chunks: Iterable[bytes], chars_max: int) -> str:
-    """Return the last `chars_max` characters of a CI log, ignoring output after the last failure."""
+    """Return the last `chars_max` characters of a CI log, ignoring output after the last failure.
+
+    Timestamps and escape sequences are removed. Memory use does not depend on the log's size.
+    """
     recent: deque[str] = deque()
     chars = 0
     failure: list[str] = []

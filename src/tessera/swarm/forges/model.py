@@ -1,6 +1,6 @@
 """The interface to one repository on a forge (GitHub, Gitea or Forgejo), and its data types.
 
-Writes are never retried automatically, because a write whose response was lost would be applied twice. After
+Writes are never retried automatically, because a write whose response was lost could be applied twice. After
 `ForgeUnavailable`, the caller must check whether its write took effect.
 """
 

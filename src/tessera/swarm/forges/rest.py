@@ -193,7 +193,8 @@ class RestForge(ABC):
     def log_end(self, check: Check, chars_max: int) -> str:
         """Return the end of a CI job's log, or an empty string if the log is missing or has expired.
 
-        If the log cannot be read, return a note that says why.
+        If the log cannot be read, return a note that says why. An outage raises `ForgeUnavailable` at first,
+        and returns the note only after `LOG_TRIES` failures.
         """
         try:
             if (log := self._open_log(check)) is None:

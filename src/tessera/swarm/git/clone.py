@@ -271,7 +271,10 @@ def files_in(directory: Path) -> Iterator[tuple[str, bytes, int]]:
 
 
 def replace_file(file: Path, content: bytes) -> None:
-    """Atomically write `content` to `file`, unless the file already has that content."""
+    """Atomically write `content` to `file`, unless the file already has that content.
+
+    Links are followed, so use this only for paths that agents cannot write.
+    """
     if not file.exists() or file.read_bytes() != content:
         file.parent.mkdir(exist_ok=True)
         with atomic_write(file, sync=False) as output:

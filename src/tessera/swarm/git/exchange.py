@@ -154,7 +154,8 @@ class Exchange:
         """Copy what the agent has staged into the git index that Tessera keeps for this worktree.
 
         Return False if the agent's index is missing or invalid. Entries are copied one by one, because the
-        agent could have tampered with its index file, for example by adding the path `../file`.
+        agent could have tampered with its index file. Git would trust forged cached trees, or a path such as
+        `../file`.
         """
         copy = self._own / "tessera-agents-index"
         ours = self._entries(self._own / "index")
@@ -216,7 +217,10 @@ def copy_index(git_dir: Path, destination: Path) -> bool:
 
 
 def _items(git_dir: Path, common_dir: Path, ref: str | None) -> dict[str, str | None]:
-    """Read the values of `ref`, HEAD and the `MERGE_*` files from a git directory."""
+    """Read the values of `ref`, HEAD and the `MERGE_*` files from a git directory.
+
+    If a branch other than `ref` is checked out, HEAD is reported as detached at that branch's commit.
+    """
     items = {ref: ref_files.resolve(common_dir, ref)} if ref else {}
     is_on_branch = ref is not None and ref_files.head_ref(git_dir) == ref
     items["HEAD"] = f"{SYMBOLIC}{ref}" if is_on_branch else ref_files.head_commit(git_dir)

@@ -23,7 +23,7 @@ def replacements(git: Git, tip: str, *since: str) -> dict[str, str]:
     """Map the ids of agents' original commits to the squashed or rebased commits that replaced them.
 
     The pairs are read from `Source-Commit` trailers in the history of `tip`. The history of the commits in
-    `since` is skipped.
+    `since` is skipped. Those commits need not exist in the repository.
     """
     entries = git.fields(
         *("log", "-z", "--format=%H%n%B", "--fixed-strings", f"--grep={SOURCE_TRAILER}: "),
@@ -44,8 +44,8 @@ def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *si
     """Return the ancestors of `commit` that were already squashed or rebased into `tip`.
 
     Git does not know that they are merged, so merging `commit` could report false conflicts. The candidates
-    are the commits in `includes` (work from other tasks that `commit` builds on) and the merge commits that
-    combine them.
+    are the commits in `includes` (work from other tasks that `commit` builds on) and Tessera's automatic
+    merges of those commits. A merge with manual changes never counts.
     """
     replaced = replacements(git, tip, *since) if includes else {}
     parts = [part for part in includes if part in replaced and git.is_ancestor(part, commit)]

@@ -18,7 +18,10 @@ _ON_BRANCH: Final = re.compile(SYMBOLIC + r"(refs/[^\x00-\x20~^:]+)")
 
 
 def text(git_dir: Path, name: str) -> str | None:
-    """Read the file `name` in `git_dir`, without its final newline. Return None if it is unreadable."""
+    """Read the file `name` in `git_dir`, without its final newline.
+
+    Return None unless it is a readable regular file.
+    """
     content = untrusted_files.read(git_dir, name, TEXT_BYTES_MAX)
     return None if content is None else os.fsdecode(content).removesuffix("\n")
 

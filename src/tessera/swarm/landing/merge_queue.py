@@ -328,8 +328,9 @@ class MergeQueue:
     def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:
         """Report success for each merged branch, so that its pending call to `land` returns.
 
-        `landed` maps each branch to its commit on the target branch. `before` is the target branch's commit
-        before the batch, and is used to count each branch's changed files.
+        `landed` maps each branch to its commit on the target branch. Pass `before` only if those commits
+        directly follow one another. It is the commit that precedes the first, and is used to count each
+        branch's changed files.
         """
         self._destination.forget([candidate.work for candidate in landed])
         self._alone.difference_update(candidate.work.commit for candidate in landed)

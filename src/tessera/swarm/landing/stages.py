@@ -69,8 +69,10 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
 def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, merged: str) -> Outcome | None:
     """Require a person's approval if a merge changes a script or config file that git uses.
 
-    Git runs outside the sandbox, so an agent could escape by editing a filter script, for example. Return
-    None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
+    This applies only when the sandbox is on. Git runs outside the sandbox, so an agent could escape by
+    editing a filter script, for example.
+
+    Return None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
     clone, work = repository.clone, candidate.work
     if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):

@@ -76,7 +76,7 @@ class Turns:
         return False
 
     def wait_for_more(self, waiting: Callable[[], int]) -> None:
-        """Wait briefly for running agents to finish, so that more branches can be tested together.
+        """Wait briefly for more finished branches, so that they can be tested together.
 
         `waiting` returns the number of branches that are already in the merge queue.
         """

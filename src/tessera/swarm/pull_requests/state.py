@@ -82,7 +82,7 @@ class State(Struct, omit_defaults=True):
 
 
 def load(context: Context) -> State | None:
-    """Return the pull request state that an earlier attempt of the current task saved, or None."""
+    """Return the pull request state that is saved in the current task's checkpoint, or None."""
     return read({KEY: checkpoint.read(context, KEY)})
 
 
