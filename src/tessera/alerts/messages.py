@@ -46,8 +46,9 @@ def message_about(
 ) -> Message:
     """Render the next message for an alert.
 
-    `sent_before` is the number of earlier attempts to send this alert. If one of those attempts succeeded,
-    set `was_delivered`, and the message is worded as a reminder.
+    `sent_before` is the number of earlier attempts to send this alert that may have reached the channel. Set
+    `was_delivered` if one of those attempts is known to have succeeded. The message is then worded as a
+    reminder.
     """
     details = details_of(alert)
     is_closing = alert.closed_at is not None

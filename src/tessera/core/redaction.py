@@ -49,7 +49,8 @@ class Redactor:
     def add(self, secrets: Iterable[str]) -> None:
         """Add values to redact.
 
-        Each line of a value is matched separately, also in its JSON-escaped and URL-encoded forms.
+        Each line of a value is matched separately, also in its JSON-escaped and URL-encoded forms. Lines
+        shorter than `SECRET_CHARS_MIN` are not redacted.
         """
         lines = {line.strip() for secret in secrets for line in secret.splitlines()}
         self._secrets |= {

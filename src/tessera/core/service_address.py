@@ -1,7 +1,8 @@
 """Record and look up the URL at which this user's `tessera serve` is serving a store.
 
 The service writes its URL to a file, and holds a lock on that file while it runs. An unlocked file is
-ignored, because its service has exited and another program may now be listening on that port.
+ignored, because its service has exited. Otherwise a sign-in link could lead to another program that now
+listens on the same port.
 """
 
 from __future__ import annotations

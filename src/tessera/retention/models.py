@@ -54,7 +54,8 @@ class Term(Answer, frozen=True):
 class Retention(Answer, frozen=True):
     """All retention periods, and a signed summary of the tasks that have been removed.
 
-    `transcript_terms` lists the retention periods for transcripts, and `terms` lists all other periods.
+    `transcript_terms` lists the retention periods for transcripts, and `terms` lists all other periods. The
+    lists are separate because older clients reject transcript periods in `terms`.
 
     When a task is removed, its receipts (hashes of its results) are kept in a Merkle tree. `receipts` counts
     them. `signed_root` is the tree's signed root hash, and `public_key` verifies the signature. Both are null

@@ -137,8 +137,11 @@ class ReceiptWriter:
     def _drop_taken_keys(self, tx: Transaction) -> None:
         """Remove duplicate idempotency keys from the buffer before it is written.
 
-        A receipt is normally stored with a hash of the idempotency key that its result was submitted with. An
-        imported receipt may use a key that this store already has. That receipt is stored without its key.
+        A receipt is normally stored with a hash of the idempotency key that its result was submitted with. If
+        a removed task already has that hash, the new receipt is stored without its key.
+
+        An import can cause such a duplicate. An export holds only the hashes of removed tasks' keys, so the
+        import cannot compare them with the keys of this store's results.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}

@@ -39,7 +39,8 @@ class Sweep(Struct, frozen=True):
     """A scan that removes one type of expired data from one queue, record store or bucket.
 
     `name` is the name of the queue, record store or bucket. `number` is the row id of a queue or bucket, and
-    0 otherwise. Events that belong to no queue have their own scan, whose `name` is empty.
+    0 otherwise. Events that belong to no queue have their own scan, whose `name` is empty. All feeds share
+    one scan.
     """
 
     what: str

@@ -284,8 +284,8 @@ class Document(click.ParamType[Any]):
 class Documents(Document):
     """A click parameter type for a file that holds JSON Lines or a JSON array.
 
-    The value is a path, optionally prefixed with `@`, or `-` for standard input. Reading stops after `limit +
-    1` documents, which is enough to tell that the file has more than `limit`.
+    The value is a path, optionally prefixed with `@`, or `-` for standard input. At most `limit + 1`
+    documents are read. The extra document makes the store reject the batch as too large.
     """
 
     name = "file"

@@ -143,7 +143,7 @@ def topic(store: Tessera, emit: Any) -> None:
     """Create a log for task claims on the Hedera public ledger.
 
     Hedera calls such an ordered log a topic. Pass the new topic's id to `tessera lite role define --topic`.
-    Only authorized Hedera keys can write to the topic.
+    Writing to the topic requires its Hedera submit key.
 
     \b
     Example:

@@ -27,8 +27,10 @@ def serve(url: str, key: str | None, form: tool_server.Form, *, held: bool = Fal
     """Serve Tessera's MCP tools over stdin and stdout, until stdin is closed.
 
     `form` selects which tools to offer, and whether to use their shorter definitions, which cost fewer
-    tokens. Set `held` if the agent has already been given a task. The agent then gets no tools for claiming
-    tasks, submitting results or answering questions.
+    tokens.
+
+    Set `held` if a worker has already claimed a task for the agent. The agent then cannot claim tasks, submit
+    results, answer questions or save a checkpoint. See `held_tools` for the full restrictions.
     """
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     asyncio.run(_serve(url, key, form, held))

@@ -71,9 +71,10 @@ def _day_before(time: str) -> str:
 
 
 def _count_history(store: Tessera, progress: float) -> bool:
-    """Update the store's statistics with one batch of past events, and print the progress.
+    """Add more past events to the store's statistics, and print the progress.
 
-    Return False if the API key is not allowed to update the statistics.
+    Each call processes a limited number of pages. Return False if the caller may not update the statistics,
+    which leaves that work to a service or an administrator.
     """
     try:
         more = store.update_statistics().more

@@ -137,8 +137,8 @@ class LiveView:
 
         The same row normally stays selected. If that row is gone, the row now at its position is selected.
 
-        If the user has not moved the selection yet and the selected row needs no action, the topmost row with
-        an open question is selected instead. The selection never changes while a task's details are open.
+        Until the user moves the selection, it jumps to the topmost open question, unless a question or a dead
+        task is already selected. The selection never changes while a task's details are open.
         """
         rows, old = self._dashboard.rows, self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]

@@ -207,7 +207,7 @@ def submit_batch(
     Each result is accepted or rejected independently and gets one line of output, in order. Exits 1 if any
     was rejected.
 
-    With --claim, the same request also leases the next tasks. It does not wait for tasks; for that, use
+    With --claim, the same request also leases the next tasks. If the claim fails or finds nothing, run
     `tessera claim --wait`.
 
     \b

@@ -83,7 +83,7 @@ def find(
 def failures(store: Tessera, emit: Any, queue: str | None) -> None:
     """Show why tasks failed, grouped by error.
 
-    Lists dead tasks (those that used up their attempts) unless they were requeued or dismissed. Each group
+    Lists dead tasks (those that failed permanently) unless they were requeued or dismissed. Each group
     has a cause id. To retry a whole group, pass that id to `tessera retry --cause`.
 
     \b

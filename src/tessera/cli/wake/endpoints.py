@@ -199,8 +199,8 @@ def _pane(options: dict[str, Any]) -> tuple[str, dict[str, Any], str]:
 def detach(client: Client, emit: Any, endpoint_id: str, reason: str | None) -> None:
     """Stop sending wake-up prompts to a registered session.
 
-    ENDPOINT is the session's id, as listed by `tessera wake endpoints`. Prompts that were still waiting for
-    the session are kept. To deliver one to another session, use `tessera wake retry`.
+    ENDPOINT is the id shown by `tessera wake endpoints`. Undelivered prompts are kept. To move a prompt to
+    another session, use `tessera wake retry`, or send the prompt again with the same --key.
 
     \b
     Example:

@@ -137,7 +137,8 @@ def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
 def _service_key(url: str, key_file: str | None) -> str | None:
     """Return the API key that `tessera up` or `tessera down` needs to open the store at `url`.
 
-    Only a service needs a key. Return None for a file or database, or if `key_file` is None.
+    Only a service needs a key. For a file or database, a key restricts only the workers, so return None. Also
+    return None if `key_file` is None.
     """
     from tessera.core.store_urls import is_service
 
@@ -159,14 +160,14 @@ def _without_password(url: str) -> str:
 def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     """Stop this repository's agents.
 
-    The command waits until the agents have released their tasks, then lists the branches that have not been
-    merged.
+    The command waits until the agents have released their tasks. It then lists the branches that have not
+    been merged, even if no agents were running.
 
     After the next `tessera up`, agents continue their conversations. An agent that is configured as a plain
     `command` starts its task again.
 
-    --undo also removes `swarm.toml` and the other files that `tessera init` and `tessera up` added. Commits,
-    unmerged branches and the store with its tasks are kept.
+    --undo also removes the files that `tessera init` and `tessera up` added, including `swarm.toml` unless
+    you committed it. Commits, unmerged branches and the store with its tasks are kept.
 
     \b
     Example:
