@@ -118,7 +118,10 @@ def catch_up(tx: Transaction, runtime: Runtime) -> int:
 
 
 def _prepare_record(tx: Transaction, pending: UnindexedRow) -> Callable[[], None]:
-    """Read a JSON record that is missing from the search index, and return a function that adds it."""
+    """Read a JSON record that is missing from the search index, and return a function that adds it.
+
+    The record is read as raw bytes, because its stored JSON may be damaged.
+    """
     params = dict(store=pending.place, key=pending.key, version=pending.version)
     row: SliceRow = tx.one("record_slice", **params, first=0, length=RECORD_BYTES_MAX)
     brief = brief_beginning(tx, pending.key) if pending.place == TOMBSTONES else ""

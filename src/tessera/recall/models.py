@@ -101,8 +101,8 @@ class ReadNoun(NounRef, frozen=True):
 class NounText(Answer, frozen=True):
     """An excerpt of a stored JSON record or file, as text.
 
-    The excerpt starts at byte offset `first` and is `length` bytes long. To read on, request offset `next`,
-    which is null at the end. `size` is the size of the whole record or file.
+    The excerpt starts at byte offset `first`, is `length` bytes long, and never splits a character. To read
+    on, request offset `next`, which is null at the end. `size` is the size of the whole record or file.
     """
 
     ref: str

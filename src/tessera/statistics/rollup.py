@@ -113,7 +113,10 @@ def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
 
 
 def kept_from(span: int, now: int) -> int:
-    """Return the Unix time of the oldest statistics still kept in time buckets of `span` seconds."""
+    """Return the Unix time of the oldest statistics still kept in time buckets of `span` seconds.
+
+    The result is in seconds, but `now` is in microseconds.
+    """
     return (now // SECOND_US - STATISTICS_KEPT_SECONDS[span]) // span * span
 
 

@@ -143,8 +143,8 @@ class Conversation:
             tools: The command of the MCP server that provides Tessera's tools. Empty for no tools.
             session_id: The session to resume, or None.
             session_usd: The cost of that session so far.
-            usd_max: The most that the turn may cost. It is passed to Claude Code to enforce, since Tessera
-                learns the cost only when a turn ends.
+            usd_max: The most that the turn may cost. It is passed to Claude Code to enforce, because that
+                program reports its cost only when a turn ends.
         """
         self._directory = self._transcript.directory = str(directory)
         given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}

@@ -36,8 +36,8 @@ class Chooser:
     def choice_of(self, saved: Checkpoint) -> Choice | None:
         """Return the agent program and model with which to continue the attempt in `saved`.
 
-        If the attempt's exact settings are no longer configured, use other settings for the same agent
-        program. Return None if that program is no longer configured at all.
+        If this worker does not have the attempt's exact settings, use its first choice with the same agent
+        program. Return None if this worker does not have that program at all.
         """
         same_program = [choice for choice in self._known if choice.name == saved.program]
         exact = [choice for choice in same_program if choice.key == saved.choice]

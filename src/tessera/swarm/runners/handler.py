@@ -321,7 +321,8 @@ def _account_of(context: Context, is_shared: bool) -> tuple[Used, Approvals]:
     """Return how much of a task's budget is spent, and the approvals that people have given it.
 
     If `is_shared` is True, the task shares one budget with its parent, subtasks and siblings, so their
-    spending is included.
+    spending is included. Budgets are shared only in a sandbox, so that a `swarm.toml` without one keeps its
+    per-task budgets.
     """
     store, task_id = context.store, context.lease.task_id
     relatives = budget_relatives(store, task_id) if is_shared else []

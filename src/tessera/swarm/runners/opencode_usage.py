@@ -3,6 +3,9 @@
 By default, opencode reports usage only after it has finished responding to a prompt, and only for its last
 LLM request. When it hits a usage limit, it waits silently. Tessera therefore loads a plugin into opencode
 that reports each request and each limit.
+
+The plugin reports over the existing Agent Client Protocol connection. This works in any sandbox, and the
+worker does not have to read opencode's files.
 """
 
 from __future__ import annotations

@@ -71,7 +71,11 @@ class Request(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """A short identifier for the requested action, such as `execute make test`."""
+        """A short label for the requested action, such as `execute make test`.
+
+        Unlike `question`, it omits details such as the directory, so different requests can have the same
+        key.
+        """
         return f"{self.kind} {self.what}"
 
     @property

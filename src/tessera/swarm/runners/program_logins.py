@@ -126,7 +126,11 @@ def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -
 
 
 def _is_token(value: object) -> bool:
-    """Return True if `value` looks like an OAuth token or an expiry time. Empty values do not."""
+    """Return True if `value` looks like an OAuth token or an expiry time.
+
+    Empty values do not count. An agent program blanks its tokens when a refresh fails, and those blanks must
+    not replace the user's tokens.
+    """
     return isinstance(value, str | int | float) and bool(value and _TOKEN.fullmatch(str(value)))
 
 

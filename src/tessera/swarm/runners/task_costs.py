@@ -1,6 +1,7 @@
 """Record a task's cost while its agent works, and enforce the task's budget.
 
-The cost is saved incrementally, so that it is not lost if an attempt crashes or times out.
+The cost is saved incrementally, so that it is not lost if an attempt crashes or times out. An agent reports
+the cost of its whole session, so the cost already recorded under earlier leases is subtracted.
 """
 
 from __future__ import annotations

@@ -83,7 +83,8 @@ class ToolSocket:
         """Return the environment variables that an agent's `tessera` and `git` commands need.
 
         Without a sandbox, `tessera` commands reach the store through `store_env`. In a sandbox, they use this
-        socket. The git variables enable hooks that refuse commits to paths that other tasks have locked.
+        socket. The git variables enable hooks that refuse a commit of files that the task may not change,
+        such as files that another task has locked.
         """
         if isinstance(launcher, SandboxLauncher):
             store_env = {"TESSERA_STORE": f"{TASK_SCHEME}{self.path}"}

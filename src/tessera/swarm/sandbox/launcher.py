@@ -87,8 +87,9 @@ class SandboxLauncher(Launcher):
         `identities` lists all of the remaining processes, as `PID:START` strings (process id and start time).
         If only helpers remain, wait briefly for them to exit.
 
-        A running process could tamper with the worktree. So this also makes Tessera's git commands use a
-        private copy of the worktree until all of them have exited.
+        A running process could tamper with the worktree, so Tessera's git commands use a private copy of the
+        worktree until all of `identities` have exited. That includes the helpers, because they run as long as
+        any sandboxed process does, even one that has avoided detection.
         """
         everyone = list(identities)
         self.worktree.mirror.use_during(everyone)

@@ -20,10 +20,11 @@ NAME: Final = "tessera.db"
 
 
 def find(checkout: Checkout, location: str) -> str:
-    """Return the store's location, recovering it if the `tessera.db` link was deleted. Change no files.
+    """Return the store's location, even if the `tessera.db` link was deleted. This changes no files.
 
     The default store is a file in the git directory, and `tessera.db` is a symbolic link to that file. If
-    `location` names the link and the link is missing, return the file's path. Otherwise return `location`.
+    `location` names the link and only the link is missing, return the file's path. Otherwise return
+    `location`.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     is_link = "://" not in location and Path(location).parent.resolve() / Path(location).name == link
@@ -31,10 +32,10 @@ def find(checkout: Checkout, location: str) -> str:
 
 
 def link_if_default(checkout: Checkout, location: str, say: Callable[[str], object]) -> str:
-    """Put the default store in the git directory, where `git clean` cannot delete it. Return its path.
+    """Create or restore `tessera.db` as a symbolic link to the default store in the git directory.
 
-    `tessera.db` in the checkout becomes a symbolic link to the store. If `location` is not the default store,
-    or `tessera.db` is already a regular file, nothing is moved and `location` is returned.
+    Return the store's real path, which still works if `git clean` deletes the link. If `location` is not the
+    default store, or `tessera.db` is already a regular file, no link is created and `location` is returned.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     if "://" in location or Path(location).parent.resolve() / Path(location).name not in (link, file):

@@ -132,7 +132,10 @@ class OpenQuestions:
 
 
 def _is_permission(asked: Question) -> bool:
-    """Return True if `asked` is an agent's request for permission or for more budget."""
+    """Return True if `asked` is an agent's request for permission or for more budget.
+
+    The worker that asks such a question also prints it.
+    """
     schemas = (ANSWER_SCHEMA, {"enum": [ALLOW, ALWAYS, REFUSE]})
     return asked.question.startswith("May the agent ") and asked.answer_schema in schemas
 

@@ -26,8 +26,8 @@ _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     """Return the user's tasks in a queue, each with its open pull request, if any.
 
-    A task that failed or was cancelled is reported as `CANCELLED` if its issue was closed or unassigned, or
-    as `REPLACED` if that issue also has a newer task.
+    A failed or cancelled task is reported as `CANCELLED` if its issue was closed or lost the swarm's label.
+    It is reported as `REPLACED` instead if that issue also has a newer task.
     """
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, map(_issue_and_generation, tasks))))

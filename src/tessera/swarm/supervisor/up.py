@@ -181,10 +181,10 @@ class RunningSwarm:
         return False
 
     def _has_polled(self) -> bool:
-        """Return True if the latest check of the forge (such as GitHub) for new work is up to date.
+        """Return True if the forge (such as GitHub) has no more tasks to give and has received all results.
 
-        `--drain` waits for this before it exits, because a check can create tasks. Also return True if there
-        is no forge to check, or if checking keeps failing.
+        `--drain` waits for this before it exits. Also return True if there is no forge to poll, or if polling
+        keeps failing.
         """
         queues = self._swarm.queues
         if not self._polls:

@@ -58,7 +58,8 @@ def finish(context: Context) -> None:
 def shared_by(contexts: Sequence[Context]) -> Iterator[None]:
     """Context manager that records the same entries in the transcripts of several tasks.
 
-    Inside the `with` block, `current()` writes to the transcript of each task in `contexts`.
+    Inside the `with` block, `current()` writes to the transcript of each task in `contexts`, instead of to
+    the calling attempt's transcript.
     """
     first, *others = map(of, contexts)
     token = _current.set(first)

@@ -37,7 +37,7 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
     """Return the arguments that make an agent program trust `worktree` as much as the user's checkout.
 
     Only Codex has such arguments. Its trust level for the checkout is read from the user's Codex settings.
-    For other agent programs the list is empty.
+    For other agent programs the list is empty, so Claude Code asks once for each worktree.
     """
     level = _codex_trust_level(checkout) if program == CODEX.name else None
     if level is None:
@@ -49,8 +49,8 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
 def copy(repository: Repository, worktree: Worktree) -> None:
     """Copy the user's untracked Claude Code settings into a worktree, and keep them out of commits.
 
-    Claude Code also looks for `CLAUDE.md` and `.mcp.json` in parent directories. Those two files are
-    therefore written only once, to a directory above all of the worktrees.
+    Claude Code also looks for `CLAUDE.md` and `.mcp.json` in parent directories. Those two files therefore go
+    into Tessera's state directory, which is above all of the worktrees.
     """
     checkout, state = repository.checkout, repository.clone.state
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)

@@ -62,7 +62,8 @@ class Deliver(Struct, frozen=True, tag=True):
 class Report(Struct, frozen=True):
     """A sandboxed agent's status, messages and usage, sent from the sandbox to the worker.
 
-    The agent could forge a report, so the fields that are saved in the store have size limits.
+    The agent could forge a report, so the names, token counts and cost have limits that protect the worker
+    and the store.
     """
 
     status: Status

@@ -143,6 +143,7 @@ class Asker:
         """Ask a person about `request`, and return the question.
 
         If the task already has the same question open, for example from a worker that was killed, reuse it.
+        An incompletely described request always gets a new question.
         """
         store, task_id = self._context.store, self._context.lease.task_id
         for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:

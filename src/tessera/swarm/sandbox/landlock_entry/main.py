@@ -1,7 +1,7 @@
 """Sandbox this process with Landlock, then execute a command.
 
-The arguments are the Landlock ABI version, the access rules, `--` and the command. For example: `6 read:/usr
-write:/work -- make test`.
+The arguments are the Landlock ABI version, the access rules, `--` and the command. An example of such an
+argument list is `6 read:/usr write:/work -- make test`.
 """
 
 import fcntl
