@@ -148,8 +148,7 @@ class AsyncVerbs:
                 title: A label for task lists. Derived from the brief by default.
                 priority: From -1,000 to 1,000. Higher priorities are claimed first. Default: 0.
                 effect_class: The task's allowed side effects: "read" (default), "write-internal",
-                    "write-repo" or
-                    "public".
+                    "write-repo" or "public".
                 task_id: Your own id for the task. If the queue already has a task with this id, nothing
                     changes.
                 depends_on: The ids of up to 100 tasks that must end before this one starts.
@@ -2279,8 +2278,8 @@ class AsyncVerbs:
             topic_id: The role's topic, which cannot be changed later. Defaults to a new topic in the
                 store's built-in log.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: For a topic on the Hedera public ledger, the accounts that may post claims. Messages
-                from other accounts are ignored.
+            accounts: The accounts that are trusted to post claims to the topic. Messages from other
+                accounts are ignored. If the list is empty, only the store's own account is trusted.
 
         Returns:
             The role.
@@ -2389,6 +2388,18 @@ class AsyncVerbs:
 
         The claim is posted to an ordered log that the competing agents share. If several agents claim the
         same task, the order of their messages determines who gets it.
+
+        Args:
+            queue_id: The queue's name.
+            agent_id: The claiming agent's id.
+            idempotency_key: A unique key for this attempt. Repeating it returns the same response.
+            role_ids: The agent's roles to claim with (each task requires one). Defaults to all of them.
+            lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
+                setting if the role has none.
+
+        Returns:
+            `Claimed` with the lease and proof that this claim won, `NoTasks`, or `Rejected` with a reason.
+            Each has a `status`.
         """
         return await self._call(
             "claim_next",
@@ -2630,6 +2641,8 @@ class AsyncVerbs:
 
     async def match_reflex(self, query: str, *, limit: int = 10) -> models.Recalled:
         """Search for saved procedures ("reflexes") and past failures that are relevant to a task.
+
+        The procedures are the records in the record store `tessera.reflexes`.
 
         Args:
             query: A description of the work.

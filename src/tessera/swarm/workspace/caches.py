@@ -15,7 +15,7 @@ from tessera.swarm.workspace.included_files import make_parents
 
 
 def environment(state: Path, names: Iterable[str]) -> dict[str, str]:
-    """Return one environment variable per cache, such as `TESSERA_CACHE_CARGO`, with the cache's path."""
+    """Return a `TESSERA_CACHE_NAME` environment variable for each cache, set to the cache's path."""
     return {f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(_path(state, name)) for name in names}
 
 
