@@ -66,7 +66,7 @@ class IssuedKey(Answer, frozen=True):
 
 
 class Approval(Answer, frozen=True):
-    """A single-use token that permits issuing one API key for tasks that act on the outside world.
+    """A single-use token, needed to issue an API key whose tasks may publish or deploy.
 
     The token is shown only once.
     """

@@ -39,7 +39,7 @@ COMMANDS: Final[Headings] = {
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
-        "requeue": ("tasks.commands", "Like `retry`, but for one task; prints the new task's id."),
+        "requeue": ("tasks.commands", "Retry one task and print its replacement's id, for scripts."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
         "results": ("tasks.results", "List or export the results of a queue."),
         "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
@@ -59,11 +59,11 @@ COMMANDS: Final[Headings] = {
         "plan": ("workers.plan", "Have an agent break a goal down into a list of tasks."),
         "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
         "down": ("workers.swarm", "Stop this repository's agents."),
-        "open": ("workers.swarm", "Open an agent's terminal or its conversation about a task."),
+        "open": ("workers.swarm", "Attach to a running agent, or reopen a task's conversation."),
         "review": ("review.commands", "Review agents' branches: approve, reject or request changes."),
         "signing-key": (
             "maintenance.provenance",
-            "Print the public key that verifies this machine's merges.",
+            "Print the public key for checking Tessera's signed merges.",
         ),
         "land": ("workers.land", "Test and merge agents' finished branches (a merge queue)."),
     },
@@ -89,8 +89,8 @@ COMMANDS: Final[Headings] = {
         "blobs": ("data.blobs", "Store and fetch files by their hash."),
         "buckets": ("data.objects", "Create and list the buckets that `objects` stores files in."),
         "objects": ("data.objects", "Store versioned files in buckets."),
-        "nouns": ("data.nouns", 'Search the text of records and objects (together: "nouns").'),
-        "reflex": ("data.reflex", 'Save and look up "reflexes": what to do in a known situation.'),
+        "nouns": ("data.nouns", "Search stored documents and files, which Tessera calls nouns."),
+        "reflex": ("data.reflex", "Save solutions to known problems, for agents to look up."),
     },
     "Server and access": {
         "serve": ("service.serve", "Start the HTTP API and the web UI."),
@@ -98,7 +98,7 @@ COMMANDS: Final[Headings] = {
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Let an agent claim and submit tasks over MCP."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "approvals": ("access.keys", "Authorize issuing an API key that may publish or deploy."),
+        "approvals": ("access.keys", "Get the token needed to create an API key that may deploy."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
@@ -113,12 +113,12 @@ COMMANDS: Final[Headings] = {
         ),
         "retention": ("maintenance.retention", "Set how long data is kept, and delete old data."),
         "reap": ("monitoring.commands", "Process expired leases, due retries and timeouts now."),
-        "new-epoch": ("maintenance.commands", "Invalidate all leases after a restore with another tool."),
+        "new-epoch": ("maintenance.commands", "Invalidate all leases. Run this after pg_restore or similar."),
     },
     "Agent coordination": {
         "message": ("message.commands", "Send, read and verify messages between agents."),
         "wake": ("wake", "Wake idle agents with a prompt, and track its delivery."),
-        "lite": ("lite", 'Manage "lite" queues, where anyone can audit who got each task.'),
+        "lite": ("lite", "Assign tasks through a log that third parties can verify."),
     },
 }
 # The commands that `tessera --help` lists, as they are typically called.

@@ -2754,8 +2754,7 @@ class AsyncVerbs:
 
         Args:
             task_ids: The tasks' ids.
-            change_id: The `change_id` that an earlier call returned. Pass it to make both calls one change,
-                which `undo_change` reverts as a whole.
+            change_id: The id that an earlier call returned. If given, `undo_change` reverts both calls.
             downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.

@@ -134,9 +134,9 @@ class Step:
     async def _expect_cancellation(self, entry: models.Step) -> None:
         """Replay a step that was cancelled last time, by sleeping until it is cancelled again.
 
-        Usually a timeout in the task function cancelled the step. That timeout cannot be longer than the
-        earlier run, so sleep for the length of that run plus a margin. If nothing cancels the sleep, the
-        caller runs the step normally.
+        Usually a timeout in the task function cancelled the step. That timeout fired during the earlier run,
+        so sleeping for as long as that run took, plus a margin, lets it fire again. If nothing cancels the
+        sleep, the caller runs the step normally.
         """
         try:
             await asyncio.sleep(entry.detail["run_seconds"] + CANCEL_MARGIN_SECONDS)

@@ -286,7 +286,7 @@ def _range(start: int | None, stop: int | None) -> str | None:
     try:
         return byte_ranges.header_for(start, stop)
     except ValueError as error:
-        raise InvalidRequest(f"start, stop: {error}") from error
+        raise InvalidRequest(f"invalid byte range (`start`, `stop`): {error}") from error
 
 
 def _joined(content: models.Content) -> bytes:

@@ -4,8 +4,7 @@ Each name starts with a *mark*, one character that gives the task's access mode:
 
 - `+db`: the task shares `db` with other tasks.
 - `!db`: the task needs an exclusive lock on `db`.
-- `/src`: the mark `/` means that the task uses something under `src`, such as `src/api`. This entry lets a
-  lock on `src` block the task.
+- `/db`: the task uses a part of `db`, such as `db/users`. This entry lets a lock on `db` block the task.
 """
 
 from __future__ import annotations

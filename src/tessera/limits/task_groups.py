@@ -65,7 +65,7 @@ class Freed(Struct, frozen=True):
         leased: How many of the ended leases had shared access to the resource.
         alone: How many had exclusive access.
         inside: How many used a child resource, such as `src/api` for `src`.
-        limit: The maximum number of groups of waiting tasks to unblock.
+        limit: The statement also unblocks tasks that wait for the resource: at most this many groups.
     """
 
     queue: int
@@ -117,10 +117,12 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 
 
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
-    """Make newly ready tasks visible to claims, and reserve the locks that they need.
+    """Index newly ready tasks by the resources that they use, and reserve the locks that they need.
+
+    Workers cannot claim such tasks until they are indexed. Tasks that use no resources need no index.
 
     Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
-    claimable task changes. Tasks that use no resources are ignored, because claims always see them.
+    claimable task changes.
     """
     opened: dict[tuple[object, ...], Opened] = {}
     for task in tasks:

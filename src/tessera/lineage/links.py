@@ -19,7 +19,7 @@ from tessera.storage.port import Transaction
 
 
 class Prerequisite(Struct, frozen=True):
-    """A child or dependency that a failed task passes on to its replacement."""
+    """A task that a failed task waited for (a child or a dependency), as will its replacement."""
 
     task: TaskRow
     is_child: bool

@@ -49,7 +49,8 @@ _MESSAGE = re.compile(r"\{" + ",".join(f'"{name}":{form}' for name, form in _FOR
 class LiteClaim(Struct, frozen=True, gc=False):
     """An agent's request for a task, as written to the shared log that decides who asked first.
 
-    The fields are encoded in this order, after the constants `type` and `version`. Do not reorder them.
+    The message has `type`, `version`, and then these fields in the order of their declaration. Do not reorder
+    them.
     """
 
     claim_id: str

@@ -135,7 +135,9 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
     if queue.workspace_id not in (None, request.workspace_id):
         raise InvalidState("the queue belongs to another workspace and cannot be moved: define a new queue")
     if queue.workspace_id is None and tx.one("has_tasks", queue=queue.queue).value:
-        raise InvalidState("only a queue that has never had a task can join a workspace: define a new queue")
+        raise InvalidState(
+            "this queue has already had tasks, so it cannot join a workspace: define a new queue"
+        )
     runtime.reach("assign_queue.read")
     if queue.workspace_id == request.workspace_id:
         return assignment

@@ -145,8 +145,8 @@ class HederaLog:
                 elif placed is not None and row.sequence_number == placed.sequence_number:
                     raise Unavailable(
                         "Hedera accepted the claim, but its read API (mirror node) shows a different "
-                        "message in that position: check that TESSERA_LITE_MIRROR serves the same "
-                        "network"
+                        "message at the claim's sequence number: check that TESSERA_LITE_MIRROR serves the "
+                        "same network"
                     )
         return None
 

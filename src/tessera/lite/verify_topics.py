@@ -63,7 +63,7 @@ def verify_topics(
     """
     topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
-        raise NotFound("no role uses this topic: check the topic id")
+        raise NotFound("this store has no role that uses this topic as its claim log: check the topic id")
     found = []
     for located in topics:
         topic_log = log_for(log, located.is_local)
@@ -174,7 +174,7 @@ def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 def claims_placed(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SequenceRange
 ) -> list[PlacedClaim]:
-    """List the stored task claims whose sequence numbers in the audit log are in a range.
+    """List the store's claims for a range of positions in the audit log.
 
     Each row includes the values needed to rebuild the claim's log entry.
     """

@@ -88,8 +88,8 @@ def _read_home(catalog: Catalog, home: Directory) -> History:
                     if held or not sent.has(file_lock.NAME):
                         raise  # Otherwise a writer started during the read, so retry.
     raise LedgerDamaged(
-        f"{sent.where(file_lock.NAME)} was repeatedly created and removed while the sent messages were "
-        "being read: try again"
+        f"could not read the sent messages, because the lock file {sent.where(file_lock.NAME)} kept "
+        "changing: try again"
     )
 
 
@@ -121,8 +121,8 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
     for ordinal in range(index.count, 0, -1):
         if name is None:
             raise LedgerDamaged(
-                f"the sent-message ledger's length does not match its index: {ordinal} entries that "
-                f"{ledger.sent.path}/index.json counts are missing"
+                f"the sent-message ledger's length does not match its index: it has {ordinal} fewer entries "
+                f"than {ledger.sent.path}/index.json says"
             )
         node = ledger.node(name)
         if node is None:

@@ -59,9 +59,9 @@ class LegacyItem:
 
 
 def outline_of(text: str) -> tuple[str, str]:
-    """Return the first line of a plan item, and the first line of its parent item.
+    """Return the first lines of the plan item, and of its parent, from which a task was created.
 
-    `text` holds the instructions of a task that an earlier Tessera release created from the item.
+    `text` is the task's instructions, in the format of an earlier Tessera release.
     """
     return text.partition("\n")[0], text.partition(_PART_OF)[2].partition("\n")[0]
 

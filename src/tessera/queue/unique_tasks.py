@@ -25,9 +25,9 @@ CLAIMED: Final = "claimed"  # the `unique_until` value that frees a key once its
 
 
 def holders(tx: Transaction, specs: Sequence[TaskSpec]) -> dict[tuple[int, str], KeyHolder]:
-    """Return the latest task that was created with each spec's unique key.
+    """Find which task last used each of the unique keys in `specs`.
 
-    The result is keyed by (queue number, unique key).
+    Return these tasks in a dict, by (queue number, unique key).
     """
     wanted: dict[str, set[str]] = {}
     for spec in specs:
@@ -93,10 +93,10 @@ class Inheritance:
         self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Return a copy of `new`, the replacement for a failed task, with that task's `unique_key`.
+        """Transfer a failed task's `unique_key` to its replacement `new`, and return the updated copy.
 
-        `lineage` lists the serials (row numbers) of all tasks in the failed task's chain of requeues. Pass
-        them to `load` first. Raise `InvalidState` if another task now holds the key.
+        `lineage` has the row numbers of the failed task and its earlier or later replacements. Pass them to
+        `load` first. Raise `InvalidState` if another task now holds the key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:

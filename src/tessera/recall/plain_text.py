@@ -168,7 +168,10 @@ def _lines_of(value: Any) -> Iterator[str]:
 
 
 def share_of(nouns: int) -> int:
-    """Return how many bytes of text to index per record in a batch. `nouns` is the batch size."""
+    """Return the most bytes of text to index per document, in a batch of `nouns` documents.
+
+    A batch has a fixed budget, so each document of a larger batch gets less.
+    """
     return min(NOUN_TEXT_BYTES_MAX, BATCH_TEXT_BYTES_MAX // nouns)
 
 

@@ -141,11 +141,10 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
 def _save_progress(
     tx: Transaction, sweep: Sweep, page: list[VersionRange], selected: list[VersionRange]
 ) -> int:
-    """Save the scan's cursor after a page of cleanup, and return the number of versions removed.
+    """Record where the cleanup of old versions should resume. Return the number of versions removed.
 
-    `page` lists the records or objects that were scanned. `selected` lists the ones that had old versions
-    removed. The cursor is set so that the next page revisits the last selected entry, which may have more old
-    versions.
+    `page` lists the records or objects that were just examined, and `selected` those that lost versions. The
+    cleanup resumes at the last one in `selected`, which may have more versions to remove.
     """
     number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
     if selected:

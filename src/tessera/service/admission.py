@@ -117,7 +117,7 @@ class AdmissionQueue:
         return self._begin(claims, now_us)
 
     async def acquire(self, key_id: str | None, claims: int, *, parked: bool = False) -> Permit:
-        """Wait until the concurrency limit has room for a batch of claims. `claims` is its size.
+        """Wait until the concurrency limit has room for `claims` more claims.
 
         Return a permit, which must be passed to `release` afterwards. Raise `RateLimited` if the wait times
         out or too many requests are waiting, and `Unavailable` if the service is stopping.

@@ -146,10 +146,10 @@ class WaitingClaims:
             self._offer(group)
 
     def _offer(self, group: Group) -> None:
-        """Retry one waiting claim request from `group`, a set of requests that accept the same tasks.
+        """Let one of the waiting requests in `group` try again to claim a task.
 
-        If no further attempt can start now, the retry is postponed until a running attempt ends. It is not
-        dropped, because the running attempts may have started before the new task arrived.
+        All requests in a group accept the same tasks. If too many are already trying, the retry is postponed
+        until one finishes. It cannot be dropped: those requests may have started before the task arrived.
         """
         if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):

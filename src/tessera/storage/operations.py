@@ -27,7 +27,11 @@ class VerbStep(Struct, frozen=True):
 
 
 class ReadStep(Struct, frozen=True):
-    """Yielded by a multi-step operation to run the read-only function `verb` and get its result."""
+    """A request to run a read-only transaction.
+
+    A multi-step operation yields this object. The engine calls the function `verb` with the arguments `ask`,
+    and sends the result back to the operation.
+    """
 
     verb: Verb
     ask: Any

@@ -97,7 +97,7 @@ class RemoteEngine(_BaseEngine):
         self._backend.add(job)
 
     def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
-        """Return an interface through which an event loop shares this engine's threads and connections."""
+        """Return an object with which code on the event loop `loop` runs this engine's operations."""
         return RemoteLoopWrites(self, loop)
 
     def watch(self, callback: Callable[[CommitSummary], None]) -> None:

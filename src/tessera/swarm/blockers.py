@@ -115,7 +115,7 @@ def tag(kind: Kind, subject: str = "") -> str:
 
 
 def subject_of(question: Question) -> str:
-    """Return what a question about a blocked task refers to, such as the id of a failed dependency."""
+    """Return the cause that a blocked task's question names, such as the id of a failed dependency."""
     return problems.subject_in(question.answer_schema)
 
 

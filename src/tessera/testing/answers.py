@@ -59,7 +59,7 @@ class Answers:
         if answer is TIMEOUT:
             if (task.resume_at if announcement is None else announcement["deadline_us"]) is None:
                 raise AssertionError(
-                    f"`approvals` gives TIMEOUT, but the question {question!r} has no timeout, so it would "
+                    f"the test answers {question!r} with TIMEOUT, but the question has no timeout and would "
                     "wait forever. Give the question a timeout, or answer it"
                 )
             return

@@ -250,8 +250,7 @@ class _Reader:
     def records(self) -> Pages:
         """Yield every version of every record (a JSON document stored by key).
 
-        The failure summaries of dead tasks are skipped, because an import gets them from the tasks' own
-        entries.
+        Tombstones, the records that describe dead tasks, are skipped. They are exported with their tasks.
         """
         grants.require_store_scope(self._caller)
         store, key, version = "", "", 0

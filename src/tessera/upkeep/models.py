@@ -221,8 +221,8 @@ class Imported(Answer, frozen=True):
     """The result of an import.
 
     `known` counts the entries that the store already had. `passed_over` gives the reason for each skipped
-    entry. `conflicts` lists each task, record, feed or object whose name the store already uses for something
-    else.
+    entry. `conflicts` lists the tasks, records, feeds and objects that clash with different data of the same
+    name.
     """
 
     imported: int

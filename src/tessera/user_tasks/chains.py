@@ -31,7 +31,7 @@ class Status(StrEnum):
 
 
 class Member(Protocol):
-    """The task fields that are needed to link a task to its follow-ups, such as its merge task."""
+    """A task in a chain: either a user's task or one of its follow-ups, such as its merge task."""
 
     @property
     def task_id(self) -> str:

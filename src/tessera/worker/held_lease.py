@@ -50,7 +50,7 @@ class LeaseStatus(Enum):
 
 
 class Link(Struct, frozen=True):
-    """What all of a worker's leases share: the store connection, batching, a clock and a timer.
+    """The store connection, batchers, clock and timer that a worker uses for all of its leases.
 
     `on_submit_delayed` is called if the store is slow to accept a result. It receives the lease, and the
     total number of seconds for which the worker will keep trying.

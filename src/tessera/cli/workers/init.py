@@ -139,8 +139,9 @@ def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge 
             "the remote was not recognized as GitHub, Gitea or Forgejo" if remote else "there is no remote"
         )
     raise InvalidRequest(
-        f"cannot enable pull requests or issues, because {cause}. Run `tessera init` without --pull-requests"
-        " and --issues, and then set the code host's `kind` and `url` under [forge] in swarm.toml"
+        f"cannot set up pull requests or issues automatically, because {cause}. To do it by hand, run "
+        "`tessera init` without --pull-requests and --issues, and then add a [forge] section with `kind` and "
+        "`url` to swarm.toml"
     )
 
 

@@ -49,8 +49,8 @@ def _or_app(body: options.Body) -> options.Body:
             work_on_app(params["queue"], app_queues)
         elif app_queues:
             raise click.UsageError(
-                "--queue applies only to MODULE:APP (a Python app). To run a command or an agent, pass the "
-                "queue as the first argument, and further queues with --also"
+                "--queue applies only to MODULE:APP (a Python app). For a command or an agent, use "
+                "`tessera work QUEUE --also OTHER_QUEUE`"
             )
         else:
             body(**params)

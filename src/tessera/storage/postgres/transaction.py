@@ -32,7 +32,8 @@ class PostgresTransaction(RemoteTransaction):
     def renew(self, overdue_processed: int) -> None:
         """Reset this object so that it can be reused for the next operation or retry.
 
-        `overdue_processed` is the operation's running total of expired leases and due retries handled.
+        `overdue_processed` carries over how many timed changes, such as expired leases, the operation has
+        already processed.
         """
         self.now = self._writer.now
         self.overdue_processed = overdue_processed

@@ -213,10 +213,10 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Call `step` and return its result. If it read unlocked rows, lock them and call it again.
+        """Call `step` until it has read only rows that this transaction has locked. Return its result.
 
-        This normally takes at most three calls. Raises `LostRace` if concurrent writes keep changing which
-        rows are needed.
+        After each call, the rows that it was missing are locked. Three calls are normally enough. Raises
+        `LostRace` if concurrent writes keep changing which rows are needed.
         """
         tx = self._transaction
         for run in range(RELOCKS_MAX):

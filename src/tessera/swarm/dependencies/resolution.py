@@ -23,7 +23,7 @@ UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies 
 
 
 class State(Enum):
-    """The progress of a dependency, including the merge ("landing") of its branch."""
+    """The state of a task that another task depends on. "Landing" means merging the task's branch."""
 
     LANDED = auto()
     DONE = auto()  # without a landing

@@ -63,9 +63,9 @@ class SandboxLauncher(Launcher):
     def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
         """Start a sandboxed process.
 
-        While the process runs, it could trick Tessera's unsandboxed git commands by swapping a file for a
-        symbolic link. This therefore switches those commands to a private copy of the worktree until the
-        process exits.
+        Until the process exits, Tessera's own git commands use a private copy of the worktree. They run
+        outside the sandbox, so the process could otherwise redirect them by swapping a file for a symbolic
+        link.
         """
         process = super().start(argv, **options)
         self.worktree.mirror.use_during([strays.identity_of(process.pid)])

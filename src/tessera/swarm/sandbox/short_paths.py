@@ -26,9 +26,10 @@ class ShortPaths:
         self._lock = threading.Lock()
 
     def holder(self, policy: Policy) -> Path:
-        """Return a directory with a short path that holds the symbolic link for a sandbox's `TMPDIR`.
+        """Return the temporary directory through which a sandbox reaches its `TMPDIR` by a short path.
 
-        Each worktree has its own. The directory and the link are created on first use.
+        The directory contains a symbolic link to the sandbox's private files. Each worktree has its own
+        directory, which is created on first use.
         """
         with self._lock:
             if (holder := self._holders.get(policy.directory)) is None:

@@ -49,8 +49,8 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
 def copy(repository: Repository, worktree: Worktree) -> None:
     """Copy the user's untracked Claude Code settings into a worktree, and keep them out of commits.
 
-    Claude Code also looks for `CLAUDE.md` and `.mcp.json` in parent directories. Those two files therefore go
-    into Tessera's state directory, which is above all of the worktrees.
+    `CLAUDE.md` and `.mcp.json` are the exception: they are copied to Tessera's state directory. That
+    directory contains all worktrees, and Claude Code searches parent directories for these two files.
     """
     checkout, state = repository.checkout, repository.clone.state
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
