@@ -87,7 +87,7 @@ class Objects:
             raise LeftOut("cannot add older versions to this object: the store already has newer versions")
         if head and (row.version != head + 1 or entry.oldest):
             raise Conflict(
-                "versions of this object are missing between the store's latest and the export's: "
+                "the export does not continue from the store's latest version of this object: "
                 "import into a new store"
             )
         self._new.setdefault(name, {})[row.version] = row

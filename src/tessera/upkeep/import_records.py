@@ -52,7 +52,7 @@ class Records:
             return False
         if head and (row.version != head + 1 or entry.oldest):
             raise LeftOut(
-                "versions of this record are missing between the store's latest and the export's: "
+                "the export does not continue from the store's latest version of this record: "
                 "import into a new store"
             )
         if not head:

@@ -57,7 +57,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     )
     if chain is None:
         raise NotFound(
-            "this task is not on the swarm board, which shows only the tasks that `tessera swarm` runs. "
+            "this task is not on the swarm board, which shows only the tasks that `tessera up` runs. "
             "Look for it on its queue's page instead"
         )
     maker, first = CardMaker(loader, stages, [chain]), chain.tasks[0]

@@ -123,8 +123,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
             endpoint = _choose_endpoint(tx, row.target_repo, request.endpoint_id)
     elif request.endpoint_id not in (None, row.endpoint_id):
         raise InvalidState(
-            "the message cannot be redirected, because the agent session that it was sent to is "
-            "still running: retry without naming another session",
+            "the message cannot be redirected, because the agent session that it was sent to is still "
+            "running or may reconnect: retry without naming another session",
             state=row.state,
         )
     after = row if endpoint is None else transitions.rebound(row, tx.now, endpoint)
