@@ -28,13 +28,13 @@ def check(operation: str, fields: Mapping[str, Any]) -> None:
         raise Forbidden(
             "agents cannot save a checkpoint here: the task's checkpoint belongs to its worker, "
             "the process that runs the agent",
-            next="Save your state with the `note` tool instead.",
+            next="Save your state with the `note` tool instead, if you have that tool.",
         )
     text, schema = question_in(operation, fields)
     if " ".join(text.split()).casefold().startswith(APPROVAL_PREFIX.casefold()):
         raise Forbidden(
             f"questions that start with {APPROVAL_PREFIX!r} are reserved for approvals",
-            next="Reword the question. Tessera asks a person automatically when an action needs approval.",
+            next="Reword the question. If an action needs approval, attempt it, and Tessera asks a person.",
         )
     if isinstance(schema, dict) and "$comment" in schema:
         raise Forbidden(

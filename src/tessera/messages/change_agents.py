@@ -163,8 +163,7 @@ def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contes
         if len(keepers) > 1 or (live and legacy in used):
             places = ", ".join(entry.place for entry in unmigrated)
             raise AmbiguousAgent(
-                f"several agents are named {legacy!r}, but only one can keep that name as its id: "
-                f"{places}; set a unique `id` in the others' agent.json"
+                f"several agents are named {legacy!r}, but only one can keep that name as its id: {places}"
             )
         keeper = next(iter(keepers), None)
         recorded = sorted(contested.get(legacy, frozenset()) - used)

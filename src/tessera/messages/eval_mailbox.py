@@ -32,7 +32,8 @@ def open_boxes(catalog: Catalog, name: str) -> Boxes:
     """
     if not is_mailbox_name(name):
         raise InvalidRequest(
-            f"{name!r} cannot name the external mailbox: use a single directory name other than 'agents'"
+            f"{name!r} cannot name the external mailbox: use a single directory name other than 'agents', "
+            "made of ASCII letters, digits, _ and -"
         )
     home = catalog.root.sub_or_none(name)
     if home is None:

@@ -173,8 +173,8 @@ class Ledger:
         receipt = self._parsed(KEYS, name + SUFFIX, Receipt, "idempotency key file")
         if receipt is not None and ledger_documents.key_digest(receipt.to, receipt.key) != name:
             raise LedgerDamaged(
-                "an idempotency key file does not match its name: the recipient or key in "
-                f"{self.sent.path}/keys/{name}.json has changed"
+                "an idempotency key file does not match its name: "
+                f"{self.sent.path}/keys/{name}.json is for a different recipient or key"
             )
         return receipt
 

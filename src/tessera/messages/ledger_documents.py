@@ -241,7 +241,7 @@ def _range_fault(*numbers: int) -> str | None:
     return (
         None
         if all(0 <= number <= U64_MAX for number in numbers)
-        else "integer out of range: it is negative or has more than 20 digits"
+        else "integer out of range: it is negative or exceeds 64 bits"
     )
 
 
