@@ -410,7 +410,7 @@ class App:
         if isinstance(function, Task):
             raise TypeError(
                 f"{function.name} is already a task; use .options(...) to change its options, or "
-                f"app.task({function.name}.function) to declare a second task"
+                f"app.task({function.name}.function, name=...) to declare a second task"
             )
         if isinstance(function, str):
             raise TypeError(f"@app.task takes a task's name as a keyword; write @app.task(name={function!r})")

@@ -115,7 +115,7 @@ def describe(value: object) -> Any:
     try:
         return _describe(value)
     except RecursionError:
-        raise InvalidValue("the value is nested too deeply, or contains a circular reference") from None
+        raise InvalidValue("nested too deeply, or contains a circular reference") from None
 
 
 def resolve(description: Any) -> Any:

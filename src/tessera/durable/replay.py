@@ -115,8 +115,9 @@ class Replay:
             if first_branch is not branch and not all(map(_is_same, opaque, first_opaque)):
                 raise Failed(
                     f"concurrent branches both run a step named {name!r} with the same arguments, so a "
-                    "replay could swap their results. The two functions differ only in their closure or "
-                    "`self`. Pass what differs as an argument of the step, or give each step its own name.",
+                    "replay could swap their results. They differ in a closure, `self` or an argument that "
+                    "is not plain data, such as a client. Pass what differs as an argument of the step, as "
+                    "plain data, or give each step its own name.",
                     retry=False,
                 )
             # Only steps on the worker's event loop are replayed in the order in which they finished. After

@@ -76,7 +76,7 @@ def decode(data: Any, shape: Shape) -> Any:
     try:
         return shape.decode(data)
     except RecursionError:
-        raise InvalidValue("the value is nested too deeply") from None
+        raise InvalidValue("nested too deeply") from None
 
 
 def round_trip(value: object, shape: Shape) -> tuple[Any, Any]:
@@ -155,7 +155,7 @@ def _faithful_copy(value: object, data: Any, shape: Shape) -> Any:
     try:
         _compare(value, copy)
     except RecursionError:
-        raise InvalidValue("the value is nested too deeply") from None
+        raise InvalidValue("nested too deeply") from None
     return copy
 
 
