@@ -79,8 +79,9 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
     program = None if saved is None else PROGRAMS.get(saved.program)
     if not (saved and program and program.fork_arguments and _SESSION_ID.fullmatch(saved.session)):
         raise NotFound(
-            f"{name} has no conversation to open: the task has not started, or its agent does not save"
-            " conversations. Agents that have the `live` or `command` setting in swarm.toml never do"
+            f"{name} has no conversation to open: the task has not started, or Tessera cannot reopen its"
+            " agent's conversations. This works only for Claude Code, Codex and OpenCode, without the `live`"
+            " or `command` setting in swarm.toml"
         )
     repository = Repository(root, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)

@@ -113,7 +113,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
             Kind.REMOTE,
             f"{url} was merged as {commit[:12]}, but {repository.target} on {repository.remote.label} lacks"
             " that commit. Push the commit to that branch again. If it was removed on purpose, cancel this"
-            " merge task with `tessera tasks cancel`.",
+            f" merge task: tessera tasks cancel {visit.candidate.context.lease.task_id} --reason removed",
         )
     approvals = feedback.approvals(forge, forge.reviews(pull_request.number), head)
     checked = [Checked(check.name, head, check.state) for check in forge.checks(head)]

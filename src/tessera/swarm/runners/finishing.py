@@ -94,7 +94,7 @@ def _return_to_branch(
     own = git.resolve(ref) or place.base
     if not git.is_ancestor(own, "HEAD"):
         raise Failed(
-            f"the agent switched away from the branch {place.branch}, and left some of the task's"
+            f"the agent switched away from the branch {place.branch}, and left some of that branch's"
             " commits behind. The agent must stay on the task's branch"
         )
     users = repository.checkout.git.resolve(HEADS + other) if other else None
