@@ -186,7 +186,7 @@ def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -
     if proved.signed_root.splitlines()[2] != digest:
         raise click.ClickException(
             "--root: the hash in that file does not match this store's record of removed tasks. "
-            "Either the file is from another store, or the record has been altered"
+            "Either the file is from another store, or the file or the record has been altered"
         )
     emit(proved)
 

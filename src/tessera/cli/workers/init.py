@@ -141,7 +141,7 @@ def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge 
     raise InvalidRequest(
         f"cannot set up pull requests or issues automatically, because {cause}. To do it by hand, run "
         "`tessera init` without --pull-requests and --issues, and then add a [forge] section with `kind` and "
-        "`url` to swarm.toml"
+        "`url` to swarm.toml, followed by [forge.pull_requests] or [forge.issues]"
     )
 
 
