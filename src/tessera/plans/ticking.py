@@ -81,8 +81,7 @@ def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], by
         if encode(text) == content:
             return text, encode
     raise InvalidRequest(
-        f"the item cannot be marked as done, because saving {source.file} in its current encoding would "
-        "change unrelated text. Convert it to UTF-8"
+        f"saving {source.file} in its current encoding would change unrelated text. Convert it to UTF-8"
     )
 
 
@@ -106,8 +105,7 @@ def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
     found = found or [item for item, other in same_title.items() if not is_task(other.id)]
     if len(found) != 1:
         raise InvalidRequest(
-            f"the task's item was reworded or removed in {source.file}, so it was not marked as done. If it "
-            "is still there, tick it by hand"
+            f"the task's item was reworded or removed in {source.file}. If it is still there, tick it by hand"
         )
     return found[0]
 

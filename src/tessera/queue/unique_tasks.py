@@ -107,7 +107,8 @@ class Inheritance:
             other = holder.task_id
         if other is not None:
             raise InvalidState(
-                f"task {other} holds the same unique key: use that task, or wait for it to end and try again"
+                f"task {other} holds the same unique key: use that task, or try again after it has ended "
+                "and its `unique_seconds`, if any, have passed"
             )
         self._taken[place] = new.task_id
         before = 0 if holder is None else holder.serial
