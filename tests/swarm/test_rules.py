@@ -102,3 +102,18 @@ def test_backoff_after_repeated_failures(store: Tessera, world: World) -> None:
             world.pass_seconds(1)
             seconds += 1
         assert seconds == expected_seconds
+
+
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        ("API_KEY=secret MODE='a b' /usr/bin/aider --yes", "aider"),
+        ("API_KEY='top secret' aider # it's not closed", "sh"),
+        ("aider --key=secret # it's not closed", "aider"),
+    ],
+)
+def test_an_agent_is_not_named_after_a_variable_in_its_command(command: str, name: str) -> None:
+    """The name appears in logs and in the names of accounts."""
+    (choice,) = choices_of(Agents(command=command))
+
+    assert (choice.name, choice.account) == (name, name)

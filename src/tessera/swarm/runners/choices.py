@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import shlex
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 import msgspec
 from msgspec import Struct
 
 from tessera.swarm.config import Agents
+
+_ASSIGNMENT: Final = re.compile(r"\w+=")
 
 
 class Choice(Struct, frozen=True):
@@ -75,6 +78,9 @@ def pick(choices: Sequence[Choice], retries: int, paused_accounts: Collection[st
 
 
 def _name_of(command: str) -> str:
-    with suppress(ValueError, IndexError):  # a shell accepts some commands that `shlex` rejects
-        return Path(shlex.split(command)[0]).name
-    return Path(command.split()[0]).name
+    """Return the name of a command's executable. Skip any `NAME=value` before it, which may be a secret."""
+    try:
+        words = shlex.split(command)
+    except ValueError:  # a shell accepts some commands that `shlex` rejects
+        words = [] if _ASSIGNMENT.match(command.lstrip()) else command.split()
+    return Path(next((word for word in words if not _ASSIGNMENT.match(word)), "sh")).name
