@@ -211,5 +211,5 @@ def test_repeated_list_headers_are_combined() -> None:
         [(b"if-none-match", b'"a"'), (b"if-none-match", b'"b"'), (b"range", b"x"), (b"range", b"y")]
     )
 
-    assert headers.last(b"if-none-match") == b'"a", "b"'
-    assert headers.last(b"range") is None
+    assert headers.single(b"if-none-match") == b'"a", "b"'
+    assert headers.single(b"range") is None

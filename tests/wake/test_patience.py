@@ -131,7 +131,7 @@ def test_disconnected_wrapper_becomes_stale_then_gone(wake_harness: WakeHarness)
         wake_harness.call("endpoints", endpoint_id=endpoint["endpoint_id"])["endpoints"][0]["state"]
         == "stale"
     )
-    with pytest.raises(Exception, match="may reconnect"):
+    with pytest.raises(Exception, match="may still reconnect"):
         wake_harness.send(endpoint_id=other["endpoint_id"])
     for _ in range(5):
         wake_harness.pass_seconds(16)

@@ -67,7 +67,7 @@ def test_coding_swarm(tmp_path: Path) -> None:
     )
 
     assert (process.returncode, process.stderr) == (0, "")
-    assert "The scout cannot claim write tasks: the API key does not allow" in process.stdout
+    assert "The scout cannot claim write tasks: `effect_classes`" in process.stdout
     assert process.stdout.count("Self-approval rejected (scope_denied); the maintainer approves.") == 3
     assert process.stdout.count("\nChore: ") == 3
     assert list(tmp_path.iterdir()) == []
