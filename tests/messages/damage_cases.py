@@ -176,7 +176,10 @@ NODES: dict[str, tuple[Damage, str]] = {
         "out of sequence: .* has position 7, expected 2",
     ),
     "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "missing hash chain entry 000"),
-    "that ends too early": (lambda s: relink(s, 1, previous=None), "does not match its index: 1 entries"),
+    "that ends too early": (
+        lambda s: relink(s, 1, previous=None),
+        "does not match its index: it has 1 fewer",
+    ),
     "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "found an extra entry 000"),
     "for one row twice": (lambda s: relink(s, 1, **same_row(s)), "lists a message twice"),
     "for a lost row": (lambda s: relink(s, 1, filename=OTHER), f"ledger lists a missing message {OTHER}"),
