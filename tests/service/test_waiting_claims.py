@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from tessera.access.grants import OWNER, Caller
+from tessera.access.grants import OWNER
 from tessera.queue.models import Claim, Empty
 from tessera.service.waiting_claims import WaitingClaims
 from tessera.storage.port import CommitSummary
@@ -20,12 +20,12 @@ def test_a_notification_during_an_attempt_is_not_lost() -> None:
     async def scenario() -> tuple[Any, int]:
         tries: list[asyncio.Future[Any]] = []
 
-        async def attempt(caller: Caller, request: Claim) -> Any:
+        async def attempt() -> Any:
             tries.append(asyncio.get_running_loop().create_future())
             return await tries[-1]
 
-        claims = WaitingClaims(attempt, lambda caller, request, result: None)
-        waiting = asyncio.ensure_future(claims.wait(OWNER, REQUEST, claims.mark(REQUEST)))
+        claims = WaitingClaims(lambda caller, request, result: None)
+        waiting = asyncio.ensure_future(claims.wait(OWNER, REQUEST, claims.mark(REQUEST), attempt))
         await asyncio.sleep(0)
         claims.on_commit(NOTIFICATION)  # announces a task that another worker gets
         await asyncio.sleep(0)

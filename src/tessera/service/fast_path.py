@@ -23,6 +23,7 @@ from tessera.queue.task_traces import of_tasks
 from tessera.service import responses, tracing
 from tessera.service.admission import Permit
 from tessera.service.chained_claims import Chained
+from tessera.service.claim_withdrawal import is_wait_or_withdrawal
 from tessera.service.edge_secret import Edge
 from tessera.service.key_cache import KeyCache, bearer_token
 from tessera.service.metrics import GONE, Metrics
@@ -126,8 +127,8 @@ class FastRequest(Request):
     def accept_body(self, body: bytes) -> bool:
         """Parse the request body, and return True if the request is simple enough to bypass ASGI.
 
-        The regular ASGI code handles the rest: an invalid body, a long-polling claim, or `submit_and_claim`
-        under heavy load.
+        The regular ASGI code handles the rest: an invalid body, a claim that long polls or withdraws another,
+        or `submit_and_claim` under heavy load.
         """
         headers = self.headers
         try:
@@ -138,7 +139,7 @@ class FastRequest(Request):
         self.params = of_tasks(params, tracing.traceparent_of(headers))
         if isinstance(params, SubmitAndClaim):
             return not self._fast_path.polling.chained.is_busy
-        return not (isinstance(params, Claim) and params.wait_seconds)
+        return not is_wait_or_withdrawal(params)
 
     def start(self, writer: FastResponseWriter) -> None:
         """Run the operation and send its response through `writer`."""

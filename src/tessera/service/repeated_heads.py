@@ -21,8 +21,9 @@ from msgspec import structs
 from tessera.access.key_lookup import digest
 from tessera.core.models import Model
 from tessera.core.trace_context import well_formed
-from tessera.queue.models import Claim, SubmitAndClaim
+from tessera.queue.models import SubmitAndClaim
 from tessera.queue.task_traces import of_tasks
+from tessera.service.claim_withdrawal import is_wait_or_withdrawal
 from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX, FastPath, FastRequest
 from tessera.service.key_cache import bearer_token
 from tessera.service.request_parsing import Headers
@@ -122,9 +123,7 @@ class CachedHead:
             return None
         if len(names) - len(set(names)) != _expected_repeats(params):
             return None
-        if (self._takes_key and getattr(params, _KEY_FIELD) is not None) or (
-            isinstance(params, Claim) and params.wait_seconds
-        ):
+        if (self._takes_key and getattr(params, _KEY_FIELD) is not None) or is_wait_or_withdrawal(params):
             return None
         if len(body) <= _KEPT_BODY_BYTES_MAX:
             self._body, self._params = body, params

@@ -42,6 +42,7 @@ from tessera.queue.models import (
 from tessera.records.models import PollFeed
 from tessera.service.admission import AdmissionQueue
 from tessera.service.chained_claims import ChainedClaims
+from tessera.service.claim_withdrawal import OpenClaim, OpenClaims, WithdrawnError
 from tessera.service.metrics import Metrics
 from tessera.service.notifier import FEEDS, Notifier, task_channel, until_changed
 from tessera.service.request_parsing import ClientDisconnected, Receive
@@ -85,9 +86,10 @@ class LongPolling:
         self._lite = asyncio.Semaphore(CONCURRENT_LITE_CLAIMS)
         self._seconds_max = settings.claim_deadline_seconds
         # On D1 every poll is a billed request.
-        self._tick_seconds = D1_CHANGE_POLL_SECONDS if is_d1(settings.store) else WAITERS_TICK_SECONDS
+        tick_seconds = D1_CHANGE_POLL_SECONDS if is_d1(settings.store) else WAITERS_TICK_SECONDS
+        self._waiters = WaitingClaims(self.release_unseen, tick_seconds)
+        self._open_claims = OpenClaims()
         self._release = SURFACE["release"].run()
-        self._waiters_by_operation: dict[str, WaitingClaims] = {}
         self._releases: set[asyncio.Future[Any]] = set()
         self._stopping = False
 
@@ -95,13 +97,11 @@ class LongPolling:
         """Start shutting down: fail all waiting and future claim requests with `Unavailable`."""
         self._stopping = True
         self.admission.stop()
-        for waiters in self._waiters_by_operation.values():
-            waiters.stop()
+        self._waiters.stop()
 
     def on_commit(self, news: CommitSummary) -> None:
         """After a database commit, retry the waiting claim requests that it may affect."""
-        for waiters in self._waiters_by_operation.values():
-            waiters.on_commit(news)
+        self._waiters.on_commit(news)
 
     async def claim(
         self,
@@ -116,14 +116,20 @@ class LongPolling:
         If too many claims are running, the request first waits for its turn.
         """
         self.admission.check_rate_limit(caller.key_id)
-        waiters = self._waiters_for(target)
-        notifications_before = waiters.mark(params)
-        result = await self._attempt_claim(target, is_disconnected, False, caller, params)
-        if isinstance(result, Empty):
-            if not params.wait_seconds:
-                return result
-            async with self.admission.waiting():
-                result = await until_disconnect(waiters.wait(caller, params, notifications_before), receive)
+        claim = await self._open_claims.open(caller, params)
+        attempt = partial(self._attempt_claim, target, caller, params, claim, is_disconnected)
+        notifications_before = self._waiters.mark(params)
+        try:
+            result = await attempt(parked=False)
+            if isinstance(result, Empty):
+                if not params.wait_seconds:
+                    return result
+                async with self.admission.waiting():
+                    retry = partial(attempt, parked=True)
+                    waiting = self._waiters.wait(caller, params, notifications_before, retry)
+                    result = await until_disconnect(waiting, receive)
+        except WithdrawnError:
+            result = Empty(retry_after_seconds=1)
         if is_disconnected():
             self.release_unseen(caller, params, result)
             raise ClientDisconnected
@@ -184,7 +190,14 @@ class LongPolling:
             return await until_disconnect(self._poll(target, caller, params), receive)
 
     async def _attempt_claim(
-        self, target: Target, is_disconnected: Callable[[], bool], parked: bool, caller: Caller, params: Claim
+        self,
+        target: Target,
+        caller: Caller,
+        params: Claim,
+        claim: OpenClaim,
+        is_disconnected: Callable[[], bool],
+        *,
+        parked: bool,
     ) -> Any:
         """Try once to claim a task, after waiting for a turn under the service's concurrency limit.
 
@@ -197,7 +210,7 @@ class LongPolling:
         try:
             if is_disconnected():
                 raise ClientDisconnected
-            result = await self._engine.submit(target.run, caller, params)
+            result = await claim.attempt(partial(self._engine.submit, target.run, caller, params))
             leased = not isinstance(result, Empty)
             return result
         finally:
@@ -219,17 +232,7 @@ class LongPolling:
 
     def has_waiters(self, queue: str) -> bool:
         """Return True if a claim is long polling on the queue."""
-        return any(waiters.has_waiters(queue) for waiters in self._waiters_by_operation.values())
-
-    def _waiters_for(self, target: Target) -> WaitingClaims:
-        name = target.row.name
-        if name not in self._waiters_by_operation:
-            self._waiters_by_operation[name] = WaitingClaims(
-                partial(self._attempt_claim, target, _never_disconnected, True),
-                self.release_unseen,
-                self._tick_seconds,
-            )
-        return self._waiters_by_operation[name]
+        return self._waiters.has_waiters(queue)
 
     def release_unseen(self, caller: Caller, params: Claim | SubmitAndClaim, result: Any) -> None:
         """Release the leases of a claim whose client disconnected before receiving them.
@@ -248,10 +251,6 @@ class LongPolling:
         self._releases.discard(releasing)
         if not releasing.cancelled() and isinstance(error := releasing.exception(), TesseraError):
             log.info("could not release the lease of a disconnected client: %s", error.code)
-
-
-def _never_disconnected() -> bool:
-    return False  # a waiting claim is cancelled on disconnect instead
 
 
 async def until_disconnect(coroutine: Coroutine[Any, Any, Any], receive: Receive) -> Any:

@@ -22,7 +22,7 @@ from tessera.core.limits import ATTEMPTS_PER_WAITER_GROUP_MAX, WAITER_GROUPS_PER
 from tessera.queue.models import Claim, Empty
 from tessera.storage.port import CommitSummary
 
-AttemptClaim = Callable[[Caller, Claim], Awaitable[Any]]
+AttemptClaim = Callable[[], Awaitable[Any]]
 Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None]  # queues, kinds, effects
 
 
@@ -31,6 +31,7 @@ class Waiter(Struct, eq=False):
 
     caller: Caller
     params: Claim
+    attempt: AttemptClaim
     future: asyncio.Future[Any]
     trying: bool = False  # an attempt is in progress
     timed_out: bool = False  # the wait has timed out, so the current attempt is the last
@@ -41,12 +42,10 @@ class WaitingClaims:
 
     def __init__(
         self,
-        attempt: AttemptClaim,
         release_unseen: Callable[[Caller, Claim, Any], None],
         tick_seconds: float = WAITERS_TICK_SECONDS,
     ) -> None:
         self._tick_seconds = tick_seconds
-        self._attempt = attempt
         self._release_unseen = release_unseen
         self._groups: OrderedDict[Group, deque[Waiter]] = OrderedDict()
         self._by_queue: dict[str, set[Group]] = {}
@@ -69,15 +68,15 @@ class WaitingClaims:
         """Return True if a claim is waiting for a task from the queue."""
         return bool(self._by_queue.get(queue))
 
-    async def wait(self, caller: Caller, params: Claim, mark: int) -> Any:
+    async def wait(self, caller: Caller, params: Claim, mark: int, attempt: AttemptClaim) -> Any:
         """Wait for a lease, or return an empty result after `params.wait_seconds`.
 
-        `mark` is the notification count that `self.mark` returned before the first claim attempt. It reveals
-        whether a task may have become ready since then. If this coroutine is cancelled, any lease that it has
-        just acquired is released.
+        `attempt` is called whenever a task may have become ready. `mark` is the notification count that
+        `self.mark` returned before the first claim attempt. If this coroutine is cancelled, any lease that it
+        has just acquired is released.
         """
         loop = asyncio.get_running_loop()
-        waiter = Waiter(caller, params, loop.create_future())
+        waiter = Waiter(caller, params, attempt, loop.create_future())
         group = _group_of(caller, params)
         self._join(group, waiter)
         deadline = loop.call_later(params.wait_seconds, self._on_deadline, group, waiter)
@@ -178,7 +177,7 @@ class WaitingClaims:
 
     async def _run_attempt(self, group: Group, waiter: Waiter) -> None:
         try:
-            result = await self._attempt(waiter.caller, waiter.params)
+            result = await waiter.attempt()
         except Exception as error:
             result = error
         waiter.trying = False

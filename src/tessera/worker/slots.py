@@ -355,7 +355,7 @@ class WorkerRun:
         """Release the leases that a cancelled or unanswered claim may have obtained.
 
         Sending the claim again with the same idempotency `key` returns those leases. It is sent with
-        `kinds=[]`, which matches no task, so that it cannot lease anything new.
+        `kinds=[]`, which matches no task, and which makes a service withdraw the earlier claim.
         """
         with suppress(TesseraError, TimeoutError):
             async with asyncio.timeout(ORPHAN_SECONDS):

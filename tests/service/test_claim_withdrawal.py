@@ -1,0 +1,62 @@
+"""Repeating a claim's idempotency key with no kinds withdraws the claim."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from tessera.access.grants import OWNER
+from tessera.queue.models import Claim
+from tessera.service.claim_withdrawal import OpenClaims, WithdrawnError
+from tests.service.running import BackgroundCall, RunningService
+from tests.service.test_waiting import eventually
+
+
+def wait_for_long_polls(service: RunningService, count: int) -> None:
+    eventually(lambda: f"\ntessera_waiting {count}".encode() in service.get("/metrics").body)
+
+
+@pytest.mark.parametrize("path", ["claim", "claim-batch"])
+def test_a_withdrawn_claim_leases_nothing(service: RunningService, path: str) -> None:
+    """The first connection stays open, as it can behind a proxy. The task goes to the next waiting worker."""
+    queue = service.queue(f"withdrawn-{path}")
+
+    def claim(**fields):
+        body = {"queue": queue, "worker": "leaving", **fields}
+        return service.post(f"/v1/tasks/{path}", body, headers={"idempotency-key": queue})
+
+    abandoned = BackgroundCall(claim, wait_seconds=20)
+    wait_for_long_polls(service, 1)
+    staying = BackgroundCall(service.claim, queue, wait_seconds=20)
+    wait_for_long_polls(service, 2)
+    assert claim(kinds=[]).status == 204
+    task_id = service.enqueue(queue)
+
+    assert abandoned.result(10).status == 204
+    assert (staying.result(10).json["task_id"], staying.result().json["attempts"]) == (task_id, 1)
+    service.enqueue(queue)
+    assert claim().status == 200, "the idempotency key can be used again"
+
+
+def test_a_withdrawal_waits_for_the_attempt_in_progress() -> None:
+    """Otherwise the worker would be told that it has no leases just before it gets one."""
+
+    async def scenario() -> None:
+        claims, commit = OpenClaims(), asyncio.Event()
+        claim = await claims.open(OWNER, Claim("w", "q", idempotency_key="k"))
+        other = await claims.open(OWNER, Claim("w", "q", idempotency_key="other"))
+        attempt = asyncio.create_task(claim.attempt(commit.wait))
+        withdrawal = asyncio.create_task(claims.open(OWNER, Claim("w", "q", kinds=[], idempotency_key="k")))
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert not withdrawal.done()
+        commit.set()
+        await withdrawal
+
+        assert await attempt
+        assert await other.attempt(commit.wait)
+        with pytest.raises(WithdrawnError):
+            await claim.attempt(commit.wait)
+
+    asyncio.run(scenario())
