@@ -36,7 +36,9 @@ def test_the_commands_that_status_suggests_resolve_everything(any_cli: Cli, fail
     failed.enqueue(queue="q", kind="k", brief={"do": "Write the server"}, task_id="server")
     failed.define_queue("q", heartbeat_seconds=60)
     failed.ask("server", failed.claim("q", "bob").fencing_token, "Which port?")
-    assert "tessera unpause docs" in any_cli("pause", "docs").stderr
+    paused = any_cli("pause", "docs")
+    assert paused.stdout == "Paused queue docs.\n"
+    assert "tessera unpause docs" in paused.stderr
 
     text, status = any_cli("status").stdout, any_cli.json("status")
 
@@ -78,6 +80,7 @@ def test_failures_lead_to_logs_and_retry(cli: Cli, failed: Tessera) -> None:
     assert cli("failures", "--json").stderr == ""
     outputs = [cli(*hint.split()).stdout for hint in hints]
     assert "TimeoutError" in outputs[0]
+    assert outputs[0].endswith("failed permanently\n")
     assert [output.splitlines()[0] for output in outputs[1:]] == ["3 requeued.", "1 requeued."]
 
 

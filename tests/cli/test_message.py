@@ -244,6 +244,7 @@ def test_verify_reports_a_damaged_ledger(message: MessageCli) -> None:
         assert "BAD  h.alice  the sent-message ledger has files but no index" in message(*args, code=1).stdout
     rejected = message("sent", "h.alice", code=1)
     assert (rejected.stdout, rejected.stderr[:22]) == ("", "error: ledger_damaged:")
+    assert "\nRestore only the damaged file from a backup." in rejected.stderr
 
 
 def test_abandon_needs_confirmation(message: MessageCli) -> None:

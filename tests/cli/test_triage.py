@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 import tessera
@@ -77,5 +79,7 @@ def test_workers_and_costs(cli, store: tessera.Tessera, dead_tasks: list[str]) -
     assert "miner" in stdout
     assert "dig" in stdout
     stdout = cli("costs", "--since", "1h").stdout
-    assert "1.25 USD for 1 model jobs" in stdout
+    assert "1.25 USD for 1 LLM call," in stdout
     assert "model-1" in stdout
+    period = cli("costs", "--day", "2026-01-31").stderr
+    assert re.fullmatch(r"Period: 2026-01-31 00:00 \S+ to 2026-02-01 00:00 \S+\n", period)

@@ -257,7 +257,7 @@ def test_saved_hash_detects_truncation(verifier: str, tmp_path: Path) -> None:
     code, shorter = run_verifier(verifier, tmp_path, LONG[:8], "--last-hash", kept)
     assert (code, shorter.splitlines()[-1]) == (
         1,
-        "FAILED row 9: missing; the file ends before the row with the saved hash (--last-hash)",
+        "FAILED row 9: no earlier row has the --last-hash value: the log was cut short or rewritten",
     )
 
 

@@ -39,7 +39,7 @@ COMMANDS: Final[Headings] = {
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
-        "requeue": ("tasks.commands", "Retry one task and print its replacement's id, for scripts."),
+        "requeue": ("tasks.commands", "Run one failed task again as a new task, and print its id."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
         "results": ("tasks.results", "List or export the results of a queue."),
         "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
@@ -89,7 +89,7 @@ COMMANDS: Final[Headings] = {
         "blobs": ("data.blobs", "Store and fetch files by their hash."),
         "buckets": ("data.objects", "Create and list the buckets that `objects` stores files in."),
         "objects": ("data.objects", "Store versioned files in buckets."),
-        "nouns": ("data.nouns", "Search stored documents and files, which Tessera calls nouns."),
+        "nouns": ("data.nouns", "Run a full-text search over all records and objects."),
         "reflex": ("data.reflex", "Save solutions to known problems, for agents to look up."),
     },
     "Server and access": {
@@ -98,7 +98,7 @@ COMMANDS: Final[Headings] = {
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Let an agent claim and submit tasks over MCP."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "approvals": ("access.keys", "Get the token needed to create an API key that may deploy."),
+        "approvals": ("access.keys", "Approve a new API key for risky tasks, such as deployments."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
@@ -118,7 +118,7 @@ COMMANDS: Final[Headings] = {
     "Agent coordination": {
         "message": ("message.commands", "Send, read and verify messages between agents."),
         "wake": ("wake", "Wake idle agents with a prompt, and track its delivery."),
-        "lite": ("lite", "Assign tasks through a log that third parties can verify."),
+        "lite": ("lite", "Manage queues where others can audit who got each task."),
     },
 }
 # The commands that `tessera --help` lists, as they are typically called.
@@ -141,6 +141,11 @@ SYNONYMS: Final = {
     "ls": "tasks list", "ps": "status", "rerun": "retry", "run": "work", "start": "up", "statistics": "stats",
     "stop": "down", "tail": "logs", "ui": "serve", "usage": "costs", "watch": "top", "login": "sign-in",
 }  # fmt: skip
+# The next step for errors whose messages only describe the fault.
+ADVICE: Final = {
+    "ledger_damaged": "Restore only the damaged file from a backup. Restoring its whole directory would lose "
+    "newer messages.",
+}
 REFERENCE: Final = """\
 All data is kept in the store, which is ./tessera.db unless you set --store or TESSERA_STORE. You can
 shorten a task id to any unique prefix.
@@ -152,7 +157,8 @@ class CommandError(click.ClickException):
     """A `TesseraError` as the command line reports it: code and detail on stderr, exit code 1."""
 
     def __init__(self, error: TesseraError) -> None:
-        super().__init__(f"{error.code}: {error}")
+        advice = f"\n{advice}" if (advice := ADVICE.get(error.code)) else ""
+        super().__init__(f"{error.code}: {error}{advice}")
 
     def show(self, file: Any = None) -> None:
         click.echo(f"error: {self.message}", file=file, err=True)

@@ -161,6 +161,13 @@ def costs(
     if day := day or (since if since == until else None):
         since, until = _local_day(day)
     emit(store.costs(queue, since, until))
+    if since or until:
+        start, end = _local_time(since, "the beginning"), _local_time(until, "now")
+        options.hint(f"Period: {start} to {end}")
+
+
+def _local_time(time: str | None, default: str) -> str:
+    return f"{datetime.fromisoformat(time).astimezone():%Y-%m-%d %H:%M %Z}" if time else default
 
 
 def _local_day(time: str) -> tuple[str, str]:

@@ -105,7 +105,7 @@ def pause(store: Tessera, emit: Any, name: str) -> None:
       tessera pause builds
       tessera queues pause builds
     """
-    emit(store.pause_queue(name))
+    _report_state(emit, store.pause_queue(name))
     options.hint(f"Running tasks continue. Resume the queue: tessera unpause {name}")
 
 
@@ -121,4 +121,11 @@ def resume(store: Tessera, emit: Any, name: str) -> None:
       tessera unpause builds
       tessera queues resume builds
     """
-    emit(store.resume_queue(name))
+    _report_state(emit, store.resume_queue(name))
+
+
+def _report_state(emit: Any, queue: Any) -> None:
+    if options.wants_json():
+        emit(queue)
+    else:
+        click.echo(f"{'Paused' if queue.paused else 'Resumed'} queue {queue.name}.")

@@ -188,6 +188,8 @@ def entry_text(entry: Entry) -> Renderable:
     text, event = entry.text or "", entry.type.rpartition(" ")[2]
     if event == "done":
         text = shortened(text, _OUTPUT_CHARS)
+    elif event == "dead" and not text:
+        text = "failed permanently"
     detail = visible(": ".join(filter(None, (entry.worker, text.rstrip())))).replace("\n", "\n    ")
     style = text_layout.STYLES.get("dead" if event == "failed" else event, "")
     label = f"{entry.type:13}  " if detail else entry.type

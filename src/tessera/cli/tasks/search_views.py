@@ -133,11 +133,12 @@ def workers(answer: models.Workers) -> Renderable:
 @view
 def costs(answer: models.Costs) -> Renderable:
     """Render the total, then tables by queue, worker, model and day."""
+    calls = f"{answer.looked:,} LLM call{'' if answer.looked == 1 else 's'}"
     parts: list[Renderable] = [
-        Text(f"{answer.total_usd:.2f} USD for {answer.looked} model jobs, with {answer.tokens:,} tokens.")
+        Text(f"{answer.total_usd:.2f} USD for {calls}, with {answer.tokens:,} tokens.")
     ]
     if not answer.whole:
-        parts.append(Text("Older jobs are not included. Select a shorter period or one queue."))
+        parts.append(Text("Older calls are not included. Select a shorter period or one queue."))
     for name, entries in (
         ("queue", answer.queues),
         ("worker", answer.workers),
@@ -146,7 +147,7 @@ def costs(answer: models.Costs) -> Renderable:
     ):
         if entries:
             rows = ((cost.name, f"{cost.cost_usd:.2f}", cost.jobs, cost.unpriced or None) for cost in entries)
-            parts += (Text(), text_layout.table(f"{name}, USD, jobs, without a price?", rows, none=""))
+            parts += (Text(), text_layout.table(f"{name}, USD, calls, without a price?", rows, none=""))
     return Group(*parts)
 
 

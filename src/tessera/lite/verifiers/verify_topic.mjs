@@ -190,7 +190,7 @@ function findHash(found, saved) {
   }
   const at = found.findIndex(({ row }) => row.running_hash === saved);
   if (at >= 0) return at + 1;
-  throw new Failed(`row ${found.length + 1}: missing; the file ends before the row with the saved hash (--last-hash)`);
+  throw new Failed(`row ${found.length + 1}: no earlier row has the --last-hash value: the log was cut short or rewritten`);
 }
 
 // Format the output line for a contest's winner.

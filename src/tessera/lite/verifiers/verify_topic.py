@@ -259,7 +259,7 @@ def find_hash(found: Found, saved: str) -> int:
         if row["running_hash"] == saved:
             return int(row["sequence_number"])
     raise Failed(
-        f"row {len(found) + 1}: missing; the file ends before the row with the saved hash (--last-hash)"
+        f"row {len(found) + 1}: no earlier row has the --last-hash value: the log was cut short or rewritten"
     )
 
 
