@@ -1,4 +1,5 @@
 """Authorization: API keys and their permissions (grants).
 
-The store's owner must approve any key that lets tasks act on the outside world, such as by sending email.
+A key can be allowed to create and run tasks that affect the outside world, such as by sending email. Issuing
+that kind of key needs the approval of the store's owner.
 """

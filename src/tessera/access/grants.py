@@ -1,13 +1,11 @@
-"""The caller of an operation, and the checks of its permissions. No check reads the database.
+"""Permission checks for the caller of an operation. No check reads the database.
 
-An API key's permissions are called its grant. A grant lists the queues and task kinds that the key may use,
-the side effects that its tasks may have (effect classes, such as `write-repo`), and extra rights (scopes,
-such as `admin`). The checks raise:
+An API key's permissions are called its grant. A grant lists:
 
-- `Forbidden` if the grant lacks a queue or task kind, or if a key tries to answer its own question.
-- `ScopeDenied` if the key lacks an effect class or the admin scope, or uses another key's lease.
-
-The admin scope alone gives no access to any effect class or queue.
+- The queues and task kinds that the key may use. Using any other raises `Forbidden`.
+- Effect classes: the side effects that a task may have, such as `write-repo`. A missing class raises
+  `ScopeDenied`.
+- Scopes: extra rights, such as `admin`. The admin scope alone gives no access to any effect class or queue.
 
 See docs/decisions/keys.md#permissions.
 """
@@ -114,8 +112,8 @@ def require_effect_class(caller: Caller, effect: int) -> None:
     """
     if caller.effects is not None and effect not in caller.effects:
         raise ScopeDenied(
-            f"the API key lacks effect class {EFFECT_CLASSES[effect]}, "
-            "so it cannot handle tasks with those side effects: use a key whose `effect_classes` include it"
+            f"the API key does not allow tasks with `{EFFECT_CLASSES[effect]}` side effects: "
+            "use a key that lists this value in `effect_classes`"
         )
 
 
@@ -127,7 +125,9 @@ def may_start(caller: Caller, effect: int) -> None:
     """
     require_effect_class(caller, effect)
     if effect in ADMIN_EFFECTS and not caller.admin:
-        raise ScopeDenied(f"starting a task with {EFFECT_CLASSES[effect]} side effects needs an admin key")
+        raise ScopeDenied(
+            f"enqueuing or resuming a task with `{EFFECT_CLASSES[effect]}` side effects needs an admin key"
+        )
 
 
 def require_admin(caller: Caller) -> None:
@@ -143,14 +143,14 @@ def require_store_scope(caller: Caller) -> None:
 
 
 def reject_workspace_queue(workspace_id: str | None) -> None:
-    """Raise `Forbidden` if a plain `claim` is made on a queue that a workspace (tenant) owns.
+    """Raise `Forbidden` if a queue belongs to a workspace (tenant), that is, if `workspace_id` is set.
 
-    `workspace_id` is the queue's workspace, or None. Workers take tasks from a workspace's queues with
-    `claim-next` instead.
+    The `claim` operation calls this, because a workspace's tasks can be claimed only through the workspace
+    API, such as `claim-next`.
     """
     if workspace_id is not None:
         raise Forbidden(
-            "this queue belongs to a workspace (tenant): use the `claim-next` operation, not `claim`"
+            "`claim` does not support queues that belong to a workspace (tenant): use `claim-next` instead"
         )
 
 
@@ -185,7 +185,7 @@ def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Seq
         if caller.effects is not None and not caller.effects >= effects:
             raise ScopeDenied(
                 "`effect_classes` lists side effects that the API key does not allow: "
-                "omit it to claim any task that the key allows"
+                "omit `effect_classes` to claim any task that the key allows"
             )
     return None if kinds is None else sorted(kinds), None if effects is None else sorted(effects)
 
@@ -196,7 +196,7 @@ def may_resume(caller: Caller, parked_by: str | None) -> None:
     `parked_by` is the id of the key that paused the task. Admins are exempt.
     """
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
-        raise Forbidden("the API key that paused a task for input may not resume it: use another key")
+        raise Forbidden("this task was paused with your API key, so you may not resume it: use another key")
 
 
 def may_answer(caller: Caller, asked_by: str | None) -> None:

@@ -21,8 +21,8 @@ from tessera.storage.port import Transaction
 def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueKeyBody) -> IssuedKey:
     """Create an API key and return its secret. Only a hash is stored, so the secret is shown only once.
 
-    A key for tasks that act on the outside world (the `public` effect class) needs an approval token from
-    `issue_approval`, for exactly the requested permissions. Issuing the key uses up the token.
+    Allowing the `public` effect class (side effects such as sending email) needs an approval token from
+    `issue_approval`. The token must be for exactly the requested permissions, and works only once.
     """
     grants.require_admin(caller)
     grant = _normalize(request)
@@ -56,11 +56,13 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
 
 
 def issue_approval(tx: Transaction, runtime: Runtime, caller: Caller, request: ApprovalBody) -> Approval:
-    """Approve issuing one API key whose tasks may act on the outside world, such as by sending email.
+    """Create the approval token that an admin needs to issue an API key with the `public` effect class.
 
-    Returns a single-use token, which an admin passes to `issue_key` within one hour. The new key must have
-    exactly the permissions listed in this request. Approving requires direct access to the store, without an
-    API key.
+    That class covers tasks that affect the outside world, such as by sending email. Pass the token to
+    `issue_key` within one hour, with exactly the permissions listed in this request. The token works only
+    once.
+
+    This operation requires direct access to the store, without an API key.
     """
     grants.require_owner(caller)
     token = f"approval_{runtime.token()}"
@@ -119,7 +121,7 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
     """
     if token is None:
         raise ScopeDenied(
-            "a key for tasks that act on the outside world (`public`) needs an approval token: "
+            "issuing a key that allows `public` side effects needs an approval token: "
             "run `tessera approvals issue` on the store's machine"
         )
     sha256 = key_lookup.digest(token)
@@ -155,13 +157,13 @@ def _check_workspace(tx: Transaction, grant: ApprovalBody) -> None:
     without that scope must not name a workspace.
     """
     if (RUNTIME in grant.scopes) != (grant.workspace_id is not None):
-        raise InvalidRequest(
-            f"workspace_id: required if `scopes` includes {RUNTIME}, and not allowed otherwise"
-        )
+        raise InvalidRequest(f"workspace_id: specify both `workspace_id` and the {RUNTIME} scope, or neither")
     if grant.workspace_id is None:
         return
     if grant.scopes != [RUNTIME]:
-        raise InvalidRequest(f"scopes: {RUNTIME} must be the key's only scope; issue a second key for others")
+        raise InvalidRequest(
+            f"scopes: {RUNTIME} must be the key's only scope; issue a second key for the other scopes"
+        )
     if tx.one("workspace_named", workspace_id=grant.workspace_id) is None:
         raise NotFound(f"workspace {grant.workspace_id} does not exist: define it first")
 

@@ -66,9 +66,10 @@ class IssuedKey(Answer, frozen=True):
 
 
 class Approval(Answer, frozen=True):
-    """A single-use token, needed to issue an API key whose tasks may publish or deploy.
+    """A single-use token that lets an admin issue an API key with the `public` effect class.
 
-    The token is shown only once.
+    That class covers tasks that affect the outside world, such as by sending email. The token is shown only
+    once.
     """
 
     approval: str

@@ -90,7 +90,8 @@ def link(url: str, token: str, page: str = "/") -> str:
 def issue(tx: Transaction, runtime: Runtime, caller: Caller, recipient: Recipient) -> str:
     """Create the token for a new sign-in link, and delete expired tokens.
 
-    The caller must have opened the database directly, without an API key, and must not be an agent.
+    Requires direct access to the store, without an API key. Raises `Forbidden` in a process that one of
+    Tessera's coding agents started.
     """
     grants.require_owner(caller)
     if caller.is_agent:
@@ -122,7 +123,8 @@ def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> tuple[Call
     recipient = msgspec.json.decode(found.grant_json, type=Recipient)
     if recipient.uid is not None and not attempt.uids <= {recipient.uid, 0}:
         raise Unauthorized(
-            "This link is for another user of this machine. Run `tessera sign-in --any-user` for a new one."
+            "This link was created by another user of this machine. "
+            "Ask them to create a new link with `tessera sign-in --any-user`."
         )
     name = f"{recipient.user} (web UI)"
     key: KeyRow | None = tx.one("key_of_links", name=name, until=tx.now + SESSION_SECONDS * SECOND_US)

@@ -1,6 +1,7 @@
-"""A minimal HTTP and HTTPS client on raw sockets, used when there is no proxy.
+"""A minimal HTTP and HTTPS client on raw sockets.
 
-Failures are named after httpx's exception classes, so that error messages are the same through a proxy.
+Tessera uses this client for direct connections, and httpx when there is a proxy. This client's errors carry
+httpx's exception names, so that users see the same messages either way.
 
 Why: docs/decisions/clients-and-workers.md#http-without-a-library
 """

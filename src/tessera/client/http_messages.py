@@ -265,10 +265,10 @@ def _seconds(value: Raw) -> float:
 
 
 def _in_header(row: Row, document: bytes, value: Raw) -> str:
-    """Convert a request field's value to text for an HTTP header.
+    """Convert a request field's JSON `value` to text for an HTTP header.
 
-    If the value is not visible ASCII, the whole request (`document`) is validated first, so that the caller
-    gets the usual `InvalidRequest` for a bad field.
+    If `value` looks unsafe for a header, this validates the whole request, `document`, and raises
+    `InvalidRequest` for any invalid field.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
@@ -277,10 +277,10 @@ def _in_header(row: Row, document: bytes, value: Raw) -> str:
 
 
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
-    """Convert a request field's value to text for a segment of the URL path.
+    """Convert a request field's JSON `value` to text for a segment of the URL path. Nothing is escaped.
 
-    A character such as `/` could change the path. If the value has an unusual character, the whole request
-    (`document`) is validated first, so that a bad field raises `InvalidRequest` before anything is sent.
+    If `value` has an unsafe character such as `/`, this validates the whole request, `document`, and raises
+    `InvalidRequest` for any invalid field.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
@@ -383,8 +383,8 @@ def _read_submitted_and_claimed(content: bytes, _model: type[Model]) -> Model:
 def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
     """Add a warning to an enqueue response if the task already existed with a different input.
 
-    The service lists such tasks in the `OTHER_BRIEFS` header. If that header is present, the response is
-    converted to `EnqueuedElsewise` or `EnqueuedBatchElsewise`.
+    The service reports such tasks in a response header. Without that header, `response` is returned
+    unchanged.
     """
     if not (indexes := headers.get(OTHER_BRIEFS)):
         return response

@@ -54,10 +54,9 @@ class TaskTransport:
         return msgspec.json.decode(outcome.response, type=SURFACE[verb].answer)
 
     def as_key(self, secret: str) -> TaskTransport:
-        """Return this transport unchanged, because it does not use API keys.
+        """Return this transport unchanged, and ignore `secret`.
 
-        Other transports switch to the key `secret`. Here, the worker that receives the calls decides what is
-        allowed.
+        A sandboxed command needs no API key. The worker that started the command checks each of its calls.
         """
         return self
 

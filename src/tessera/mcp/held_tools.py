@@ -1,8 +1,7 @@
 """Restrict the MCP tools of an agent that is run by a worker.
 
-The worker claims the task and starts the agent. The worker also saves its own state in the task's checkpoint,
-and asks people to approve the agent's actions. The agent must not interfere by overwriting the checkpoint or
-by imitating an approval request.
+The agent cannot do what is the worker's job: claiming and submitting the task, saving the task's checkpoint,
+and asking people to approve the agent's actions.
 """
 
 from __future__ import annotations
@@ -19,10 +18,13 @@ _QUESTION_FIELDS: Final = {"ask": ("question", "answer_schema"), "park": ("reaso
 
 
 def check(operation: str, fields: Mapping[str, Any]) -> None:
-    """Raise `Forbidden` if an agent tries to save a checkpoint or to imitate an approval request.
+    """Raise `Forbidden` if an agent's tool call does something that only the agent's worker may do.
 
-    Both are reserved for the worker process that runs the agent. A question looks like an approval request if
-    it starts with "May the agent" or its schema contains `$comment`.
+    The agent may not:
+
+    - Save a checkpoint.
+    - Ask a question that could pass for the worker's approval requests, by starting with "May the agent".
+    - Use `$comment` in a question's schema. Tessera reserves that keyword for its own questions.
     """
     if operation == "heartbeat" and fields.get("checkpoint") is not None:
         raise Forbidden(
@@ -34,7 +36,8 @@ def check(operation: str, fields: Mapping[str, Any]) -> None:
     if " ".join(text.split()).casefold().startswith(APPROVAL_PREFIX.casefold()):
         raise Forbidden(
             f"questions that start with {APPROVAL_PREFIX!r} are reserved for approvals",
-            next="Reword the question. If an action needs approval, attempt it, and Tessera asks a person.",
+            next="Reword the question. You do not need to request approvals: "
+            "Tessera asks a person automatically when one of your actions needs approval.",
         )
     if isinstance(schema, dict) and "$comment" in schema:
         raise Forbidden(
@@ -55,8 +58,8 @@ def question_in(operation: str, fields: Mapping[str, Any]) -> tuple[str, Any]:
 def offered(tools: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Filter the MCP tool list for an agent that is run by a worker process.
 
-    The worker manages the task's lease, so tools such as `claim` and `submit` are left out. The `checkpoint`
-    argument is removed from the other tools.
+    Only the worker may claim the task, submit its result or save its checkpoint. This removes tools such as
+    `claim` and `submit`, and every tool's `checkpoint` argument.
     """
     for tool in tools:
         tool["inputSchema"].get("properties", {}).pop("checkpoint", None)

@@ -1,13 +1,13 @@
 """Token-saving ("short") versions of the MCP tools, which `tessera mcp install` configures.
 
-To add a tool, add a row to `_ROWS`.
-
-To save tokens, descriptions and schemas are minimal. A structured result is sent without the text copy that
-MCP servers usually add.
+Descriptions and schemas are minimal. A structured result is sent without the text copy that MCP servers
+usually add.
 
 MCP clients truncate a long result: the LLM sees only the first few kilobytes, or only the start and the end.
-The `claim` tool's result therefore starts with the fields that later calls need. The LLM fetches large fields
+The `claim` tool therefore puts essential fields, such as the task id, first. The LLM fetches large fields
 separately, in chunks, with the `read` tool.
+
+To add a tool, add a row to `_ROWS`.
 
 Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 """
@@ -91,8 +91,11 @@ class Claimed(Struct, frozen=True, omit_defaults=True):
 class HeartbeatResult(Struct, frozen=True, omit_defaults=True):
     """The result of the `heartbeat` MCP tool.
 
-    It has the lease's new expiry time, and the notes and answers added since the task was claimed.
-    `fencing_token` is set only if the call passed `renew`, which issues a new token.
+    Attributes:
+        expires_at: The lease's new expiry time.
+        fencing_token: The new token, if the call passed `renew`.
+        notes: Notes added to the task since it was claimed.
+        answers: The task's questions that were answered since it was claimed.
     """
 
     expires_at: str
@@ -441,9 +444,9 @@ _encode = msgspec.json.Encoder().encode
 
 @cache
 def short_catalog(wide: bool) -> dict[str, Tool]:
-    """Return the short MCP tools, which use fewer tokens than the regular tools, keyed by name.
+    """Return the token-saving versions of the MCP tools, keyed by name.
 
-    With `wide`, also include the regular tools that have no short version, such as `enqueue` and
+    With `wide`, also include the tools that exist only in a regular version, such as `enqueue` and
     `put_record`.
     """
     tools = {tool.name: tool for tool in map(_tool, _ROWS)}

@@ -70,7 +70,7 @@ class Tool(Struct, frozen=True):
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Call the tool and return its result. If the operation fails, return the error as text.
 
-        An error cannot be structured content, which must match the tool's output schema.
+        An error would not match the tool's output schema, so it is not sent as `structuredContent`.
         """
         try:
             return tool_results.structured_and_text(self.encode(await execute(self, arguments)))
@@ -136,8 +136,8 @@ def catalog(wide: bool) -> dict[str, Tool]:
 def tool_of(row: Row, hidden: frozenset[str] = frozenset()) -> Tool:
     """Build the MCP tool for an API operation, without the request fields in `hidden`.
 
-    Clients cache a tool's output schema, so it must stay the same across Tessera releases. Response fields
-    added in later releases (listed in `NEWER`) are therefore left out of it.
+    The output schema omits response fields that were added after the tool's first release. Clients cache the
+    schema, so it must never change.
     """
     name = row.name
     response = Claimed if issubclass(row.ask, Claim) else row.answer

@@ -22,10 +22,10 @@ def structured_and_text(document: bytes) -> Result:
 
 
 def structured_only(document: bytes) -> Result:
-    """Return a JSON document as an MCP tool result in structured form.
+    """Wrap a JSON document in an MCP tool result, as `structuredContent` without a text copy.
 
-    Clients cannot parse very deep nesting. A deeply nested document is therefore truncated in the structured
-    form, and also sent in full as text.
+    A deeply nested document is the exception, because clients cannot parse it. Its deepest levels are cut
+    from `structuredContent`, and the full document is added as text.
     """
     return structured_and_text(document) if is_deep(document) else Result(None, Raw(document))
 

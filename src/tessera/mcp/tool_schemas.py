@@ -1,7 +1,7 @@
 """Build JSON Schemas for MCP tools. The schemas are kept small to save LLM tokens.
 
-Input schemas do not mention null, although an optional argument may be null. Output schemas do say which
-fields can be null.
+For example, input schemas leave out `null`, although it is accepted for any optional argument. Output schemas
+do list `null` wherever it can occur.
 """
 
 from __future__ import annotations

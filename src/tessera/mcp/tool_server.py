@@ -47,8 +47,13 @@ async def call(
 ) -> Result:
     """Call the MCP tool `name` and return its result. Raise `Fault` if the tool is unknown.
 
-    `form` names the tool set, such as `core`. `execute` runs the tool's operation. Set `held` if a worker
-    manages the task for the agent, which disables tools such as `claim` and `submit`.
+    Args:
+        form: The set of tools on offer, such as `core`.
+        name: The tool's name.
+        arguments: The tool's arguments.
+        execute: Runs the tool's operation.
+        held: True if the calling agent was started by a worker. Tools such as `claim` and `submit` are then
+            disabled, because the worker does those steps.
     """
     tool = None if held and name in held_tools.HIDDEN_TOOLS else _tools(form).get(name)
     if tool is None:

@@ -104,10 +104,10 @@ class AdmissionQueue:
             )
 
     def try_acquire(self, key_id: str | None, claims: int) -> Permit | None:
-        """Take a slot under the concurrency limit without waiting. Return None if no slot is free.
+        """Try to get a permit to run a request now, without waiting. The request makes `claims` claims.
 
-        `claims` is the size of the batch. None is also returned if the API key is over its rate limit. Only a
-        request that gets a slot counts against the rate limit.
+        Returns None if the concurrency limit is reached, other requests are waiting, or the API key is over
+        its rate limit. Only a request that gets a permit counts against the rate limit.
         """
         now_us = self._now_us()
         if self._stopping or self.queued or self.running >= self._limit.limit(now_us):
@@ -117,10 +117,14 @@ class AdmissionQueue:
         return self._begin(claims, now_us)
 
     async def acquire(self, key_id: str | None, claims: int, *, parked: bool = False) -> Permit:
-        """Wait until the concurrency limit has room for `claims` more claims.
+        """Wait until the concurrency limit lets a claim request run, and return a permit.
 
-        Return a permit, which must be passed to `release` afterwards. Raise `RateLimited` if the wait times
-        out or too many requests are waiting, and `Unavailable` if the service is stopping.
+        Pass the permit to `release` afterwards. `claims` is the number of tasks requested. Set `parked` for a
+        request that is already long polling, so that it may wait even if too many others are waiting.
+
+        Raises:
+            RateLimited: The wait timed out, or too many requests are waiting.
+            Unavailable: The service is stopping.
         """
         future: asyncio.Future[Permit] = asyncio.get_running_loop().create_future()
         entry = self.request_permit(partial(self._resolve, future), key_id, claims, parked=parked)
@@ -136,19 +140,18 @@ class AdmissionQueue:
     def request_permit(
         self, callback: Callback, key_id: str | None, claims: int, *, parked: bool = False
     ) -> QueueEntry | None:
-        """Request a slot under the concurrency limit for a batch of claims.
+        """Ask for a permit to run a claim request, and pass it to `callback` when there is capacity.
 
-        Returns the queue entry if the batch must wait, and None otherwise.
+        Returns the request's entry in the waiting line, or None if `callback` was called immediately.
 
         Args:
-            callback: Receives a permit or an error. Pass the permit to `release` afterwards. The error is
-                `RateLimited` if the wait times out or the queue is full. It is `Unavailable` if the service
-                is stopping.
-            key_id: The API key that makes the claims.
-            claims: The size of the batch. A batch larger than the concurrency limit is admitted as soon as
-                any capacity is free.
-            parked: True for a claim that is already long polling. Such a claim is accepted even if the
-                queue is full.
+            callback: Receives the permit, which must be passed to `release` afterwards. Receives
+                `RateLimited` instead if the wait times out or the line is full, and `Unavailable` if the
+                service is stopping.
+            key_id: The API key that makes the request.
+            claims: The number of tasks requested. This may exceed the concurrency limit.
+            parked: True if the request is already long polling. It may then join the line even if the line is
+                full.
         """
         now_us = self._now_us()
         if self._stopping:
@@ -162,10 +165,10 @@ class AdmissionQueue:
         return None
 
     def release(self, permit: Permit, *, leased: bool) -> int:
-        """Release a permit, admit the next claims, and return how long the permit was held, in microseconds.
+        """Free the capacity that a finished claim request used, and let waiting requests run.
 
-        Set `leased` if the claim obtained a task. Its duration is then used to tune the concurrency limit. A
-        claim that found nothing may not have written to disk, so its duration would mislead.
+        Returns the request's run time in microseconds. Set `leased` if the request got a task. Only such
+        requests are used to tune the concurrency limit, because an empty claim can be misleadingly fast.
         """
         self.running -= permit.claims
         now_us = self._now_us()

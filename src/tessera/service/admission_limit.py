@@ -8,8 +8,8 @@ already in progress, and the sync of its own commit.
   share each sync.
 - If claims take longer, they are delaying each other and other operations. The limit falls.
 
-A slow disk thus gets a higher limit than a fast one, because more claims can be processed during each sync. A
-minimum target latency keeps commits well batched even on a very fast disk.
+The longer a sync takes, the more claims can be processed during it, so a slow disk gets a higher limit. On a
+very fast disk, two syncs would leave no time to batch commits, so claims may always take at least 20 ms.
 
 This module does no I/O: callers pass in times and latencies.
 

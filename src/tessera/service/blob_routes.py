@@ -155,7 +155,9 @@ class _BodyStream:
                         raise ClientDisconnected
                     piece, self._more = message.get("body", b""), message.get("more_body", False)
         except TimeoutError as error:
-            raise InvalidRequest(f"the request body stalled for {PIECE_SECONDS_MAX} seconds") from error
+            raise InvalidRequest(
+                f"the upload timed out: no data arrived for {PIECE_SECONDS_MAX} seconds; try again"
+            ) from error
         return piece
 
 

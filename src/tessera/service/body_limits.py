@@ -1,8 +1,8 @@
 """A limit on the number of arrays and objects in a JSON body, checked before decoding.
 
-Decoding blocks the event loop, and one array or object takes about as long as a thousand bytes of text. Even
-a body within the size limit could therefore stall the service if it is full of tiny arrays. Decoding in a
-thread would not help, because it would still hold the GIL.
+Decoding blocks the event loop, and arrays and objects are much slower to decode than text. Even a body within
+the size limit could stall the service if it is full of tiny arrays. Decoding in a thread would not help,
+because it would still hold the GIL.
 """
 
 from __future__ import annotations
@@ -35,10 +35,7 @@ def _count_brackets(body: bytes) -> int:
 
 
 def _without_strings(body: bytes) -> bytes:
-    """Return the `[` and `{` characters of a JSON body that are not inside strings.
-
-    The body is reduced to its opening brackets and unescaped quotes, and then split on the quotes. Every
-    second piece is inside a string. Dropping `""` before the split only saves work.
-    """
+    """Return the `[` and `{` characters of a JSON body that are not inside strings."""
+    # Keep only opening brackets and unescaped quotes. Dropping `""` just shortens the split below.
     bare = body.replace(rb"\\", b"").replace(rb"\"", b"").translate(None, _OTHER_BYTES).replace(b'""', b"")
-    return b"".join(bare.split(b'"')[::2])
+    return b"".join(bare.split(b'"')[::2])  # every second piece is inside a string

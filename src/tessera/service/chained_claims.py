@@ -38,10 +38,10 @@ class ChainedClaims:
     """Lets a `submit_and_claim` request claim new tasks only while the service has spare capacity."""
 
     def __init__(self, admission: AdmissionQueue, has_waiters: Callable[[str], bool]) -> None:
-        """Set up capacity checks for `submit_and_claim` requests.
+        """Create the gate that decides whether a `submit_and_claim` request may claim tasks.
 
-        `admission` limits how many claims run concurrently. `has_waiters(name)` returns True if a worker is
-        already waiting for a task from that queue.
+        `admission` limits how many claims run concurrently. `has_waiters(name)` returns True if another claim
+        is already long polling on that queue. The waiting claim then has priority.
         """
         self._admission = admission
         self._has_waiters = has_waiters
@@ -49,17 +49,19 @@ class ChainedClaims:
 
     @property
     def is_busy(self) -> bool:
-        """True if so many results are being submitted that new requests must not take the fast path.
+        """True if so many results are being submitted that more could stall the event loop.
 
-        A new `submit_and_claim` request then goes through the regular ASGI code.
+        New `submit_and_claim` requests must then go through ASGI, where they run a few at a time.
         """
         return self._submits >= FAST_SUBMITS_MAX
 
     def begin(self, caller: Caller, params: SubmitAndClaim, *, disconnected: bool) -> Chained:
-        """Prepare a `submit_and_claim` request to run. Pass the result to `end` afterwards.
+        """Decide whether a `submit_and_claim` request may claim new tasks, or only submit.
 
-        The request always submits its task results. It also claims new tasks if the client is still
-        connected, the service has capacity for another claim, and the API key is within its rate limit.
+        The claim is dropped if the client has disconnected, the service is at capacity, or the API key is
+        over its rate limit.
+
+        Run the request with the returned object's `params`, and then pass that object to `end`.
         """
         self._submits += len(params.submits)
         permit = None if disconnected else self._admission.try_acquire(caller.key_id, params.limit)
@@ -72,7 +74,7 @@ class ChainedClaims:
     def end(self, chained: Chained, outcome: Any) -> None:
         """Finish a `submit_and_claim` request, freeing its slot under the limit on concurrent claims.
 
-        `outcome` is the request's result, its error, or None.
+        `outcome` is the request's result. If the request failed, pass its error or None.
         """
         self._submits -= len(chained.params.submits)
         if chained.permit is not None:

@@ -1,10 +1,11 @@
 """Let a stopping worker withdraw a claim whose response it will no longer read.
 
-Closing the connection is not enough, because the service may lease a task before it notices. That task would
-be stuck until its lease expired.
+Closing the connection is not enough. The service may lease a task before it notices the disconnect, and that
+task would be stuck until its lease expired.
 
-The worker therefore repeats the claim's idempotency key with `kinds=[]`, which matches no task. This
-withdraws the earlier claim and returns any leases that it obtained, so that the worker can release them.
+The worker therefore sends a second claim, with the same idempotency key and `kinds=[]`. The service treats
+this as a withdrawal: it stops the first claim and returns any leases that the first claim obtained. The
+worker then releases those leases.
 """
 
 from __future__ import annotations

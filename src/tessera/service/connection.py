@@ -64,7 +64,7 @@ class Connection(HttpToolsProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Tell the running request that the client has disconnected.
 
-        With pipelining, the running request may not be the one that arrived last.
+        Uvicorn notifies only the newest request. With pipelining, an older request may be the one running.
         """
         super().connection_lost(exc)
         if (cycle := self._active_cycle) is not None and not cycle.response_complete:

@@ -13,10 +13,11 @@ T = TypeVar("T")
 
 
 class FairQueue(Generic[T]):
-    """A fair queue whose next item comes from the key that has been served the least.
+    """A queue that shares service fairly between groups of items, such as the requests of each API key.
 
-    This is start-time fair queuing. Each key has a running total. Serving an item adds the item's cost to
-    that total. A key cannot save up a larger share by staying idle.
+    Each item has a cost, and a `key` that names its group. The next item comes from the group with the lowest
+    total cost served so far. A group cannot save up a larger share by staying idle. This is start-time fair
+    queuing.
     """
 
     def __init__(self) -> None:
@@ -59,10 +60,10 @@ class FairQueue(Generic[T]):
         heappush(self._order, (self._charged[key], self._arrivals, key))
 
     def _prune(self) -> None:
-        """Free memory by forgetting the usage of idle keys, once there are many of them.
+        """Free memory by dropping the cost totals of groups that have no items queued.
 
-        An idle key that has had more than its fair share is not forgotten, because its next item must still
-        wait for the other keys to catch up.
+        A group that has had more than its fair share keeps its total. Otherwise, it could jump ahead of the
+        other groups when it adds an item again.
         """
         if len(self._charged) > 2 * len(self._queues) + 100:
             self._charged = {

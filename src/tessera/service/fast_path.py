@@ -127,8 +127,8 @@ class FastRequest(Request):
     def accept_body(self, body: bytes) -> bool:
         """Parse the request body, and return True if the request is simple enough to bypass ASGI.
 
-        The regular ASGI code handles the rest: an invalid body, a claim that long polls or withdraws another,
-        or `submit_and_claim` under heavy load.
+        Returns False for an invalid body, a long-polling claim, a request to cancel an earlier claim, and
+        `submit_and_claim` under heavy load.
         """
         headers = self.headers
         try:

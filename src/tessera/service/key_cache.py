@@ -26,8 +26,8 @@ _PREFIX_CHARS = 16
 class KeyCache:
     """A cache of valid API keys that also rate-limits requests with invalid keys.
 
-    Failed attempts are limited per client address and per key prefix. A valid key is never throttled, because
-    the key is looked up before the limit is checked.
+    After too many invalid keys from one client address or with one key prefix, further invalid keys get
+    `RateLimited` instead of `Unauthorized`. A valid key is never throttled.
     """
 
     def __init__(self, engine: AsyncEngine, runtime: Runtime) -> None:

@@ -332,11 +332,12 @@ async def _every(seconds: float, action: Callable[[], Awaitable[Any]], *, immedi
 
 
 def _listener_or_free(host: str, port: int) -> socket.socket:
-    """Return a socket that listens on `port`. If `port` is taken, return one bound to a free port.
+    """Return a socket that listens on `port`, or fall back to a free port if `port` is taken.
 
-    Two services that start together can both bind a port. Only listening decides which of them gets it.
+    The fallback socket is bound but not yet listening.
     """
     with suppress(InvalidRequest):
+        # Listen now: two services that start together can both bind the port, but only one can listen.
         return _listen(_listener(host, port))
     listener = _listener(host, 0)  # this raises if the host was the problem
     log.info("port %d is not available; using port %d", port, listener.getsockname()[1])

@@ -53,10 +53,10 @@ class Calls:
         self._claims: defaultdict[tuple[str | None, object], list[asyncio.Event]] = defaultdict(list)
 
     def cancel(self, caller: Caller, request_id: int | str) -> None:
-        """Cancel the claims in progress for this API key and JSON-RPC request id.
+        """Cancel the pending `claim` tool calls that have this API key and JSON-RPC request id.
 
-        Clients that share an API key may use the same request ids, so another client's claim can be cancelled
-        by mistake. That claim returns an empty result, which every client must handle anyway.
+        Clients that share an API key may use the same request ids, so another client's call can be cancelled
+        by mistake. This is harmless: the call just reports that no task was found.
         """
         for cancelled in self._claims.get((caller.key_id, request_id), ()):
             cancelled.set()

@@ -47,7 +47,7 @@ def check(message: Message, headers: Headers) -> None:
     if message.method == LISTEN and message.is_request:
         raise Fault(
             METHOD_NOT_FOUND,
-            "subscriptions are not supported, because the tool list never changes while the service runs",
+            "this server does not support subscriptions to change notifications; its tools never change",
         )
     version = _text(headers, _VERSION)
     if not message.is_request:
@@ -70,7 +70,8 @@ def check(message: Message, headers: Headers) -> None:
 def status_of(fault: Fault, message: Message, *, stateless: bool) -> int:
     """Return the HTTP status for an MCP protocol error.
 
-    In the MCP revisions that have an initialization handshake, most errors are reported with status 200.
+    Set `stateless` for the newer MCP revisions, which have no initialization handshake and report errors with
+    status 400 or 404. Older revisions report most errors with status 200.
     """
     if not (stateless or fault.code == HEADER_MISMATCH or message.method == LISTEN):
         return HTTPStatus.OK

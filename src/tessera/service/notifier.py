@@ -33,7 +33,7 @@ class Notifier:
 
     @contextmanager
     def listening(self, name: str) -> Iterator[asyncio.Event]:
-        """Yield an event that is set whenever the channel is notified.
+        """Yield an event that is set whenever a notification is sent for `name`.
 
         To avoid missing a change, start listening before reading the store.
         """

@@ -61,8 +61,8 @@ ALERTING: Final = (
 class Snapshot(Struct, frozen=True):
     """A snapshot of the service's state, taken for one request to `/metrics`.
 
-    Taking a snapshot lets another thread format the metrics while the service keeps running. `limit` is how
-    many claims may run concurrently.
+    Taking a snapshot lets another thread format the metrics while the service keeps running. `limit` is the
+    service's current limit on concurrent claim requests.
     """
 
     health: Health

@@ -143,8 +143,8 @@ class RepeatedHeads:
     def request(self, data: bytes, client: Any) -> FastRequest | None:
         """Build a request from `data` without the HTTP parser, if its headers match an earlier request's.
 
-        `data` must be exactly one complete request. If this returns None, parse and validate `data` in the
-        regular way. Call this only between requests.
+        Returns None unless `data` is exactly one complete request. The caller must then parse and validate
+        `data` in the regular way. Do not call this while the parser is partway through another request.
         """
         for cached in self._cached:
             if (params := cached.match(data)) is not None:
@@ -161,8 +161,8 @@ class RepeatedHeads:
     def learn(self, request: FastRequest) -> None:
         """Cache a validated request's line and headers, so that similar requests can skip parsing.
 
-        The raw bytes come from the latest cache miss (`self.unknown`). Nothing is cached unless they hold
-        exactly this one request.
+        Call this after a cache miss, once the regular parser has produced `request`. Nothing is cached if the
+        request arrived in pieces or together with another request.
         """
         data, self.unknown = self.unknown, None
         if data is None or request.target.row.header not in (None, _KEY_FIELD):
@@ -179,10 +179,10 @@ class RepeatedHeads:
 
 
 def _expected_repeats(params: Model) -> int:
-    """Return how many repeated field names a valid JSON body for `params` is expected to contain.
+    """Return how many times a valid JSON body for `params` repeats a top-level field name.
 
-    This is 0 except for `submit_and_claim`, where each nested result can have its own `idempotency_key`. Any
-    further repeat may be a duplicate key.
+    The caller uses this to detect duplicate fields without a full parse. The count is 0 except for
+    `submit_and_claim`, where each nested result can have its own `idempotency_key`.
     """
     if not isinstance(params, SubmitAndClaim):
         return 0

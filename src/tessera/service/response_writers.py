@@ -26,9 +26,10 @@ class WritableConnection(Protocol):
 class AsgiWriter:
     """Writes the response to a request that goes through ASGI.
 
-    Writing the whole response in one call costs a third as much as sending two ASGI messages. This object
-    also stands in for uvicorn's transport, so that a connection is not reset before the client has read the
-    response.
+    `reply` writes a whole response directly to the socket, which is faster than ASGI's `send`.
+
+    Uvicorn is also given this object as the request's transport. When uvicorn closes the connection, it
+    therefore calls this class's `close`, which gives the client time to read the response.
     """
 
     __slots__ = ("_connection", "_cycle", "write")
@@ -63,8 +64,8 @@ class AsgiWriter:
     def close(self) -> None:
         """Close the connection.
 
-        If the request body is still arriving, input is discarded for a moment first, so that the client does
-        not lose the response.
+        Closing while the request body is still arriving would cause a TCP reset, and the client could lose
+        the response. In that case, input is read and discarded for a moment first.
         """
         if self._cycle.more_body:
             self._connection.linger()
@@ -75,7 +76,8 @@ class AsgiWriter:
 class FastPathWriter:
     """Writes the response to a request that bypasses ASGI (see `fast_path.py`).
 
-    Uvicorn also uses this object in place of its own `RequestResponseCycle`.
+    Uvicorn expects a `RequestResponseCycle` for the current request. This class has the attributes that
+    uvicorn needs, such as `disconnected`, so that it can fill that role.
     """
 
     __slots__ = ("_connection", "disconnected", "keep_alive", "response_complete")

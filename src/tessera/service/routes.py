@@ -21,8 +21,8 @@ BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # large requests, so few 
 class Target(Struct, frozen=True):
     """An operation that a route can run, with its name and URL path template.
 
-    Reuse one `Target` per operation. Each has its own `run` wrapper, and the storage engine can batch calls
-    only if they share that wrapper.
+    Create only one `Target` per operation, and reuse it. The storage engine batches calls only if they use
+    the same `run` object, and every `Target` has a different one.
     """
 
     row: Row

@@ -33,7 +33,8 @@ async def run_slot_timer(
 ) -> None:
     """Enqueue each schedule's task whenever the schedule is due, until this coroutine is cancelled.
 
-    `listening` provides an `asyncio.Event` that is set whenever the event log grows.
+    `listening` provides an `asyncio.Event` that is set whenever the event log grows. The timer then rereads
+    the schedules, in case they were changed.
     """
     reap = SURFACE["reap"].run()
     with listening() as changed:

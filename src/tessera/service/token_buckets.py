@@ -15,7 +15,8 @@ class Buckets:
     """A rate limiter with one token bucket for each name.
 
     A bucket holds up to `size` tokens and gains a token every `seconds_each` seconds. If there are too many
-    buckets, the least recently used bucket is dropped. That name starts with a full bucket the next time.
+    buckets, the least recently used bucket is dropped. A dropped bucket is recreated full when it is next
+    used.
     """
 
     def __init__(self, size: float, seconds_each: float) -> None:

@@ -113,7 +113,7 @@ class LongPolling:
     ) -> Any:
         """Claim a task, waiting up to `wait_seconds` for one to become ready.
 
-        If too many claims are running, the request first waits for its turn.
+        If the service is already processing too many claim requests, this request first waits for its turn.
         """
         self.admission.check_rate_limit(caller.key_id)
         claim = await self._open_claims.open(caller, params)
@@ -158,9 +158,11 @@ class LongPolling:
     ) -> Any:
         """Run a `claim_next` or `claim_task` request.
 
-        An ordered log decides who gets a contested task. With a public log that can take seconds, so these
-        claims have their own concurrency limit and do not delay ordinary claims. The lease is kept if the
-        client disconnects, because the client will retry with the same idempotency key.
+        These requests can take seconds, because an external log may have to decide which claimant gets the
+        task. They have their own concurrency limit, so that they do not delay ordinary claims.
+
+        The lease is kept if the client disconnects, because the client will retry with the same idempotency
+        key.
         """
         if self._stopping:
             raise Unavailable("the service is stopping; try again shortly", definite=True)

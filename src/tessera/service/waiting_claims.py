@@ -71,9 +71,10 @@ class WaitingClaims:
     async def wait(self, caller: Caller, params: Claim, mark: int, attempt: AttemptClaim) -> Any:
         """Wait for a lease, or return an empty result after `params.wait_seconds`.
 
-        `attempt` is called whenever a task may have become ready. `mark` is the notification count that
-        `self.mark` returned before the first claim attempt. If this coroutine is cancelled, any lease that it
-        has just acquired is released.
+        `attempt` is called whenever a task may have become ready. Get `mark` from `self.mark` before you
+        first try to claim, so that a task that arrives before this call is not missed.
+
+        If this coroutine is cancelled, any lease that it has just acquired is released.
         """
         loop = asyncio.get_running_loop()
         waiter = Waiter(caller, params, attempt, loop.create_future())
@@ -130,9 +131,10 @@ class WaitingClaims:
                 self._by_queue[queue].discard(group)
 
     def _tick(self) -> None:
-        """Retry waiting claims periodically, to catch changes that no commit in this process announces.
+        """Periodically let the waiting requests try again to claim a task.
 
-        Such changes are retries that become due, leases that expire, and writes by other processes.
+        A task can become ready without a notification: its retry becomes due, its lease expires, or another
+        process writes to the store.
         """
         self._ticking = None
         if self._groups:
@@ -147,8 +149,7 @@ class WaitingClaims:
     def _offer(self, group: Group) -> None:
         """Let one of the waiting requests in `group` try again to claim a task.
 
-        All requests in a group accept the same tasks. If too many are already trying, the retry is postponed
-        until one finishes. It cannot be dropped: those requests may have started before the task arrived.
+        If too many of the group's requests are already trying, the retry is postponed until one finishes.
         """
         if self._trying[group] < ATTEMPTS_PER_WAITER_GROUP_MAX:
             for waiter in self._groups.get(group, ()):
@@ -156,11 +157,12 @@ class WaitingClaims:
                     self._needs_retry.discard(group)
                     self._start(group, waiter)
                     return
+        # Attempts that are already running may have started too early to see a new task, so retry later.
         if self._trying[group]:
             self._needs_retry.add(group)
 
     def _on_deadline(self, group: Group, waiter: Waiter) -> None:
-        """Make one last attempt to claim a task when a request's wait times out.
+        """Make one last attempt to claim a task for `waiter`, whose long poll has timed out.
 
         The attempt also checks that the API key is still valid.
         """
@@ -200,9 +202,9 @@ def _queues(params: Claim) -> tuple[str, ...]:
 
 
 def _group_of(caller: Caller, params: Claim) -> Group:
-    """Return the key that groups claims which accept the same tasks.
+    """Return a claim's queues, task kinds and effect classes (allowed side effects), as a dictionary key.
 
-    The key consists of the claim's queues, task kinds and effect classes (allowed side effects).
+    Claims with equal keys accept the same tasks.
     """
     kinds, effects = grants.may_claim(caller, params)
     return (

@@ -1,7 +1,7 @@
 """Parse a coding agent's JSON output for its final message, token usage and cost.
 
 Supports Claude Code (`claude -p --output-format json` or `stream-json`) and Codex (`codex exec --json`). Both
-print JSON objects with a `type` field. Any other output is not treated as a report.
+print JSON objects with a `type` field. Any other output is ignored.
 """
 
 from __future__ import annotations
@@ -81,8 +81,8 @@ def record_job(store: Tessera, lease: Lease, run: AgentRun, *, ok: bool) -> None
 def register(store: Tessera, lease: Lease, run: AgentRun) -> str:
     """Create the record that tracks an agent run's usage and cost, and return the record's id.
 
-    The record is named after the agent's session. A resumed session already has a record, so its new record
-    gets a suffix.
+    The id is the agent's session id. If an earlier run of the same session already used that id, a suffix is
+    added.
     """
     job_id = run.session
     try:

@@ -72,10 +72,10 @@ class Attempt:
     def give_up(self, at_once: bool) -> None:
         """Stop waiting for the handler because the worker is shutting down, and release the task.
 
-        Releasing times out after `SHUTDOWN_SECONDS`.
+        The store gets `SHUTDOWN_SECONDS` to confirm the release.
 
-        If the handler has already returned a result, that result is submitted instead. Submitting is retried
-        until the lease expires, or for only `SHUTDOWN_SECONDS` if `at_once` is set.
+        If the handler has already returned a result, that result is submitted instead, with retries until the
+        lease expires. Set `at_once` to limit those retries to `SHUTDOWN_SECONDS` too.
         """
         self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
         self._context.tell_stopping()
@@ -230,10 +230,15 @@ class Attempt:
                 return self._submit_success(output)
 
     async def _transition(self, request: Any, word: str, release: Release | None = None) -> Report:
-        """Await `request`, a store call that ends the lease without a result, and return a report.
+        """Await `request`, a store call that ends the lease without a result, and return the outcome.
 
-        `word` is the outcome to report: "split", "parked" (waiting for input) or "released". If the store
-        rejects the call, the attempt is submitted as a failure.
+        If the store rejects the call, the attempt fails instead.
+
+        Args:
+            request: The pending store call.
+            word: The outcome if the call succeeds: "split" (into child tasks), "parked" (waiting for input)
+                or "released".
+            release: The details to report for a released task.
         """
         try:
             await request

@@ -40,8 +40,8 @@ UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an
 class Entry(Struct, frozen=True, gc=False):
     """One encoded request that is waiting to be batched, and the future that receives its response.
 
-    For a successful result, `slot` is the finished task's place under the worker's concurrency limit. The
-    batch can claim a new task to fill that place. For other requests, `slot` is None.
+    `slot` is set only if the request submits a task as successful. It is that task's concurrency slot, for
+    which the batch can claim a new task.
     """
 
     request: Raw
@@ -50,11 +50,10 @@ class Entry(Struct, frozen=True, gc=False):
 
 
 class Batcher(ABC):
-    """Sends the requests for one operation, in batches when several are ready.
+    """Combines concurrent calls to one store operation, such as `heartbeat`, into batch requests.
 
-    A request is normally sent on the next iteration of the event loop. If two batches are already awaiting
-    responses, new requests accumulate instead. They are sent when they fill a batch, or when an earlier batch
-    completes or has taken `SLOW_SECONDS`.
+    A call is normally sent on the next iteration of the event loop. While two batches are awaiting responses,
+    new calls are held back to form a larger batch. They wait for at most about `SLOW_SECONDS`.
     """
 
     def __init__(self, store: AsyncTessera, operation: str) -> None:
@@ -70,10 +69,10 @@ class Batcher(ABC):
         self._recent: dict[asyncio.Task[None], asyncio.TimerHandle] = {}  # requests that are not slow yet
 
     def call(self, fields: Mapping[str, Any], slot: Slot | None = None) -> Awaitable[Any]:
-        """Run the operation with the request `fields`, as part of a batch, and return its response.
+        """Add a request with these `fields` to the next batch, and return an awaitable for its response.
 
-        Large requests are not batched. Neither are requests in a sampled trace, because an HTTP request can
-        carry only one trace context.
+        A large request is sent on its own. So is a request that OpenTelemetry is tracing, because a batch
+        cannot carry a separate trace context for each request.
         """
         request = encode_with_models(fields)
         if len(request) > BYTES_MAX or _is_traced():

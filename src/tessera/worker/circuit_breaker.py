@@ -14,9 +14,12 @@ PAUSE_SECONDS: Final = 1.0  # delay before a released task can be claimed again,
 class CircuitBreaker:
     """Stops a misconfigured worker before it fails every task in the queue.
 
-    The breaker counts setup failures: those probably caused by the worker's environment, such as a missing
-    program. Until the command first succeeds, such a failure does not count against the task, and 3 similar
-    failures stop the worker. After a success, it takes 10 in a row.
+    The worker runs a command for each task. The breaker counts that command's setup failures, such as a
+    missing program.
+
+    - If the command has never succeeded, the worker stops after 3 similar setup failures. They do not count
+      against the tasks.
+    - If the command has succeeded before, the worker stops after 10 similar setup failures in a row.
     """
 
     def __init__(self) -> None:
@@ -28,8 +31,7 @@ class CircuitBreaker:
     def spares_tasks(self) -> bool:
         """True if a setup failure, such as a missing program, should not count against the task.
 
-        The worker gets the blame if it has never completed a task, or if it has failed so often that it must
-        stop.
+        This is true until the worker first completes a task, and whenever the breaker is open.
         """
         return not self._has_succeeded or self.is_open
 
@@ -67,17 +69,20 @@ class CircuitBreaker:
 
 
 class ImmediateBreaker(CircuitBreaker):
-    """A circuit breaker that opens at the first setup failure, such as a missing program.
+    """A circuit breaker that opens at the first setup failure if the worker has never completed a task.
 
-    It suits a supervised worker, which reports the problem and keeps trying instead of stopping. Once the
-    command has succeeded, the breaker opens only after 10 similar failures in a row.
+    A setup failure is a problem such as a missing program. A worker that has completed a task gets the usual
+    limit of 10 similar failures in a row.
+
+    Use this for a supervised worker, which reports the problem and keeps trying instead of stopping.
     """
 
     @property
     def is_open(self) -> bool:
-        """True if the worker must report that its command cannot run.
+        """True if the worker's setup seems to be broken, for example because a program is missing.
 
-        If the command has never succeeded, one setup failure is enough. Otherwise, it takes 10 in a row.
+        The breaker opens after one such failure, or after 10 in a row if the worker has ever completed a
+        task.
         """
         return super().is_open or (self._failures > 0 and not self._has_succeeded)
 

@@ -58,7 +58,8 @@ class CommandHandler:
             env: Extra environment variables for the command.
             text: Return stdout as a string instead of parsing it as JSON.
             truncate: With `text`, keep only the end of a long stdout instead of failing the task.
-            breaker: Detects a misconfigured worker. If None, every failure counts against the task.
+            breaker: Keeps setup problems, such as a missing program, from using up the tasks' attempts. If
+                None, every failure counts against the task.
             warn: Receives messages for the user.
             redact: Removes secrets from errors.
         """
@@ -225,10 +226,10 @@ def _is_live(store: Tessera, lease: Lease) -> bool:
 
 
 def how_holder_ended(store: Tessera, lease: Lease) -> str:
-    """Work out how a task's command ended its own lease, for the worker's report.
+    """Return the outcome to report when the command run for a task has ended `lease` itself.
 
-    Returns "parked" if the task now waits for input, and "split" if it waits for child tasks. In all other
-    cases, returns the generic "handed back".
+    Returns "parked" if the task now waits for input, "split" if it waits for child tasks, and "handed back"
+    otherwise.
     """
     with suppress(TesseraError):
         task = store.task(lease.task_id)

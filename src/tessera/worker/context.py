@@ -86,7 +86,10 @@ class Context:
         """Report the handler's progress.
 
         This call does not block and is cheap to repeat: the latest values are sent with a heartbeat, at most
-        once per second. Reporting progress also lets the worker renew the lease of a long task.
+        once per second.
+
+        Heartbeats alone keep a lease alive only up to a maximum duration. If the handler reports progress,
+        the worker renews the lease beyond that limit.
 
         Args:
             line: A one-line status of up to 1,000 characters, shown in task lists.

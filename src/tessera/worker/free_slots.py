@@ -10,8 +10,8 @@ from tessera.core.limits import CLAIMS_PER_BATCH_MAX
 class Slots:
     """A count of free concurrency slots. Each running task occupies one slot.
 
-    Only one coroutine claims tasks for the free slots. It therefore need not reserve them while it waits for
-    a claim's response.
+    Only one coroutine may claim tasks for the free slots, because a slot still counts as free while a claim
+    request is in flight.
     """
 
     def __init__(self, size: int) -> None:
@@ -32,8 +32,8 @@ class Slots:
     def take(self, count: int, asked: int) -> None:
         """Occupy one slot for each of `count` newly claimed tasks.
 
-        `asked` is the number of tasks requested. If all of them arrived, the next claim asks for twice as
-        many.
+        `asked` is the number of tasks that the claim requested. If `count` reaches `asked`, the next claim
+        may ask for twice as many.
         """
         self.free -= count
         self._appetite = min(2 * self._appetite, CLAIMS_PER_BATCH_MAX) if count >= asked else 1
@@ -41,7 +41,8 @@ class Slots:
     def give_back(self, count: int, *, found_nothing: bool = False) -> None:
         """Free up capacity for the worker to run `count` more tasks.
 
-        Set `found_nothing` if a claim just returned too few tasks. The next claim then asks for only one.
+        Set `found_nothing` if a claim has just found no tasks for these slots. The next claim then asks for
+        only one task.
         """
         if count:
             self.free += count
@@ -50,7 +51,7 @@ class Slots:
 
 
 class Slot:
-    """The unit of a worker's concurrency limit that one running task occupies.
+    """A worker's capacity to run one task. A worker with `parallel=4` has four slots.
 
     When the task's handler returns, the slot is either freed or reserved for the worker's next task.
     """
@@ -76,7 +77,7 @@ class Slot:
     def free(self) -> None:
         """Free this concurrency slot, so that the worker can run another task.
 
-        Does nothing if the slot was already freed or reserved with `pass_on`.
+        Does nothing if the slot is already free, or if `pass_on` has reserved it for the next task.
         """
         slots, self._slots = self._slots, None
         if slots is not None:

@@ -75,8 +75,8 @@ class HeldLease:
     def __init__(self, link: Link, lease: models.Lease, slot: Slot | None = None) -> None:
         """Track a newly claimed lease.
 
-        `slot` is the task's place under the worker's concurrency limit. Submitting a successful result can
-        claim a new task for that place.
+        `slot` is the concurrency slot that the task occupies. If it is given, submitting a successful result
+        can also claim the worker's next task.
         """
         self.lease = lease
         self.link = link
@@ -132,9 +132,10 @@ class HeldLease:
         self._made_progress = True
 
     def may_have_changed(self, fencing_token: int) -> bool:
-        """Return True if this worker has just replaced `fencing_token` by renewing, or is doing so now.
+        """Return True if `fencing_token` may be outdated because this worker is renewing the lease.
 
-        In that case, a `StaleLease` error for the old token does not mean that the lease is lost.
+        This includes a renewal that has just finished. A `StaleLease` error for the old token then does not
+        mean that the lease is lost.
         """
         return fencing_token in (self._renewing_token, self.lease.fencing_token - 1)
 
@@ -151,8 +152,9 @@ class HeldLease:
         """Send a heartbeat. Return the lease's status and the seconds until the next heartbeat is due.
 
         Heartbeats can extend a lease only up to a maximum duration. Near that limit, if the handler is still
-        active, the heartbeat also asks for a new lease with a new fencing token. The wait for a response ends
-        once the lease has certainly expired.
+        active, the heartbeat also asks for a new lease with a new fencing token.
+
+        If the store does not respond before the lease expires, the status is `EXPIRED`.
         """
         progress, self._unsent_progress = self._unsent_progress, {}
         self._has_progress = False
@@ -188,7 +190,7 @@ class HeldLease:
     def _update(self, lease: models.Lease) -> None:
         """Update the deadline from a heartbeat response.
 
-        If the store replaced the lease with a new one, also adopt the new fencing token.
+        If the heartbeat asked for a renewal and got a new fencing token, also switch to that token.
         """
         self._deadline_us = deadline_us(self._clock, lease)
         if lease.fencing_token != self.lease.fencing_token:
@@ -249,8 +251,8 @@ class HeldLease:
     async def _send_failure(self, request: dict[str, Any], retry: bool) -> models.Receipt:
         """Submit a failed result.
 
-        Unlike a success, a failure does not claim the next task in the same request. The application may want
-        to stop the worker first.
+        Unlike a success, a failure does not claim the next task in the same request. This gives the
+        application a chance to stop the worker when it sees the failure.
         """
         if not retry:
             # Not in a batch: an older service rejects the field. The failure must be recorded all the same.
@@ -331,8 +333,8 @@ class HeldLease:
     async def was_handed_back(self) -> bool:
         """Return True if the handler ended the lease itself, for example by submitting a result.
 
-        Splitting the task, making it wait for input or releasing it also counts. These store no result, so
-        they are inferred: the lease is over, but the task has neither failed nor been cancelled.
+        Releasing the task, or making it wait for input or for child tasks, also counts. Returns False if the
+        store cannot be reached.
         """
         lease = self.lease
         try:
@@ -341,6 +343,8 @@ class HeldLease:
                 task = await self._store.task(lease.task_id)
         except (errors.TesseraError, TimeoutError):
             return False
+        # Releasing or waiting leaves no result. Assume that one of them happened if the lease is over
+        # and the task has neither failed nor been cancelled.
         is_live = task.state == "leased" and task.fencing_token == lease.fencing_token
         uncounted = task.state != "cancelled" and task.failures == lease.failures
         return lease.fencing_token in tokens or (uncounted and not is_live)
@@ -348,7 +352,7 @@ class HeldLease:
     def limit_wait(self, seconds: float, *, results: bool) -> None:
         """Allow at most `seconds` for releasing the task, because the worker is shutting down.
 
-        With `results`, also shorten the timeout for submitting a result. A result that is not submitted in
+        If `results` is true, the same limit applies to submitting a result. A result that is not submitted in
         time is lost.
         """
         self._release_seconds = seconds
@@ -374,15 +378,17 @@ class HeldLease:
         except TimeoutError:
             hurried = (self._result_seconds if is_result else self._release_seconds) is not None
             end = "the worker stopped" if hurried else "the lease expired"
-            raise errors.Unavailable(f"the store did not respond before {end}", definite=False) from None
+            raise errors.Unavailable(
+                f"could not report the task's outcome: the store did not respond before {end}", definite=False
+            ) from None
         finally:
             self.link.timer.cancel(self._check_delay)
             self._retry_timeout = None
 
     def _check_delay(self) -> None:
-        """Enforce the deadline of the request that is ending the lease. Called periodically by a timer.
+        """Cancel the pending submit, release or similar request if it has run out of time.
 
-        Cancels the request when its time is up. Also warns once if the store is slow to accept a result.
+        A timer calls this periodically. It also warns once if the store is slow to accept a result.
         """
         assert self._retry_timeout is not None
         loop = asyncio.get_running_loop()

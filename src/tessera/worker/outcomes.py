@@ -14,8 +14,8 @@ class Split(Struct, frozen=True):
     The task waits until every child has ended. Its handler then runs again, with the children's outputs in
     `lease.children`.
 
-    If `children` is empty, the handler runs again immediately. `lease.children` is then a special empty list
-    that tests as true, so that `if not lease.children` does not cause a second split.
+    If `children` is empty, the handler runs again immediately. `lease.children` is then empty but truthy, so
+    the example below splits only once.
 
     Attributes:
         children: Up to 10,000 dicts, each with a `brief` (the child's input). See `Tessera.split` for the

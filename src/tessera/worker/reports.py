@@ -23,9 +23,12 @@ class Report(Struct, frozen=True):
 
     Attributes:
         lease: The lease under which the attempt ended.
-        word: One of "done", "failed", "split" (waiting for child tasks), "parked" (waiting for input),
-            "released" (back in its queue), "lost" (the lease ended before a result was accepted) or "handed
-            back" (the handler ended the lease itself).
+        word: How the attempt ended: "done", "failed", or one of these:
+            - "split": The task is waiting for child tasks.
+            - "parked": The task is waiting for input.
+            - "released": The worker put the task back in its queue.
+            - "lost": The lease ended before a result was accepted.
+            - "handed back": The handler ended the lease with its own call to the store, such as `submit`.
         seconds: The duration of the attempt.
         why: Details, such as the error message. May be empty.
         receipt: The receipt, if a result was submitted.
@@ -47,9 +50,10 @@ class Report(Struct, frozen=True):
 class Listener(Protocol):
     """Callbacks that receive a worker's events. Pass an implementation as `Worker(listener=...)`.
 
-    The methods run on the worker's event loop, so they must return quickly and must not raise. A listener may
-    also define `cannot_hand_in(lease, seconds)`, which is called when the store is slow to accept a result.
-    Without that method, the delay is logged to `tessera.worker`.
+    The methods run on the worker's event loop, so they must return quickly and must not raise.
+
+    A listener may also define `cannot_hand_in(lease, seconds)`. The worker calls it when a result could not
+    be submitted yet and is still being retried. By default, this goes to the `tessera.worker` logger.
     """
 
     def settled(self, report: Report) -> None:

@@ -56,13 +56,14 @@ class Settings(Struct, frozen=True):
 
 
 class WorkerRun:
-    """One run of a worker on one event loop.
+    """One run of a worker on one event loop. An unexpected error stops the run and is re-raised.
 
-    The worker has a fixed number of slots, each of which runs one task at a time. Normally, one claim loop
-    (the dispatcher) fills all slots, and the request that submits a result also claims the slot's next task.
+    The worker has a fixed number of slots, each of which runs one task at a time. The request that submits a
+    result usually also claims the slot's next task. One claim loop (the dispatcher) fills any slots that are
+    left free.
 
     With a `may_claim` callback, each slot has its own claim loop instead, and awaits the callback before each
-    claim. An unexpected error stops the whole run and is re-raised.
+    claim.
     """
 
     def __init__(
@@ -175,8 +176,8 @@ class WorkerRun:
     async def _dispatch(self, slots: Slots) -> None:
         """Claim tasks whenever some of `slots` are free.
 
-        The idempotency key changes only after leases have been received. If a response is lost, the next
-        claim therefore repeats the key and recovers the leases.
+        Every claim carries an idempotency key, which is reused until a claim returns leases. If a response is
+        lost, the next claim therefore recovers the leases.
         """
         key = self._runtime.new_id("work:")
         while not self._stopping.is_set():
@@ -222,10 +223,9 @@ class WorkerRun:
         await _wait(self._stopping, seconds)
 
     async def _sync_clock(self) -> None:
-        """Estimate the offset of the store's clock from a health check.
+        """Send a health check to estimate how far the store's clock is from the local clock.
 
-        A health check returns quickly, so its timestamp gives a more precise estimate than the timestamp of a
-        long-polling claim.
+        A health check returns quickly, so it gives a more precise estimate than a long-polling claim.
         """
         sent_us = self._runtime.elapsed_us()
         with suppress(*TRANSIENT_ERRORS):
@@ -285,9 +285,9 @@ class WorkerRun:
             self._clock.observe(sent_us, leases[-1].claimed_at, self._runtime.elapsed_us())
 
     def _refill(self, finished: list[Slot]) -> Refill | None:
-        """Build a claim for the worker's next tasks, to send along with finished tasks' results.
+        """Prepare a claim request for new tasks to run in the `finished` slots, and reserve those slots.
 
-        The finished tasks' concurrency slots are reserved for this claim. Returns None if nothing should be
+        The claim is normally sent in the same request as the results. Returns None if nothing should be
         claimed.
         """
         if self._is_single or self._may_claim is not None or self._stopping.is_set():
@@ -316,8 +316,8 @@ class WorkerRun:
     async def _repeat_claim(self, key: str, limit: int, answered: Callable[[list[Lease]], None]) -> None:
         """Claim up to `limit` tasks and pass their leases to `answered`, retrying temporary errors.
 
-        Normally, the request that submits a result also claims the next task. This method is the fallback for
-        when that fails. Reusing the idempotency `key` recovers any leases whose response was lost.
+        This sends a claim on its own, for example after a combined submit-and-claim request failed. Pass that
+        request's idempotency `key`, so that any tasks it had already leased are recovered.
         """
         while not self._stopping.is_set():
             claim = self._claim(self._settings.queues, key, 0, limit)
@@ -332,10 +332,10 @@ class WorkerRun:
         await self._release_orphans(key)
 
     async def _unless_stopped(self, awaitable: Awaitable[T], last_seconds: float = 0) -> T | None:
-        """Await a request, but give up and return None `last_seconds` after the worker stops.
+        """Await a request. If the worker stops first, cancel the request and return None.
 
-        The extra time lets a claim that is in progress finish, so that the worker learns which tasks it has
-        leased and can release them.
+        `last_seconds` is a grace period before cancelling. It lets a pending claim finish, so that the worker
+        can release the tasks that the claim leased.
         """
         request = asyncio.ensure_future(awaitable)
         stopping: asyncio.Future[Any] = asyncio.ensure_future(self._stopping.wait())
@@ -354,11 +354,12 @@ class WorkerRun:
     async def _release_orphans(self, key: str) -> None:
         """Release the leases that a cancelled or unanswered claim may have obtained.
 
-        Sending the claim again with the same idempotency `key` returns those leases. It is sent with
-        `kinds=[]`, which matches no task, and which makes a service withdraw the earlier claim.
+        `key` is that claim's idempotency key.
         """
         with suppress(TesseraError, TimeoutError):
             async with asyncio.timeout(ORPHAN_SECONDS):
+                # Repeating the key returns the earlier claim's leases. `kinds=[]` leases nothing new,
+                # and tells a service to stop the earlier claim if it is still waiting.
                 response = await self._claim(self._settings.queues, key, 0, 1, kinds=[])
                 leases = response.leases if isinstance(response, Leases) else []
                 releases = (self._async_store.release(each.task_id, each.fencing_token) for each in leases)
@@ -406,8 +407,8 @@ class WorkerRun:
     async def _claim_beside_poll(self, slot: Slot) -> None:
         """Claim a task for a newly freed `slot` now, instead of waiting for the worker's long poll.
 
-        When a task ends, tasks that were held back by a concurrency limit may be able to start. The long poll
-        would be slow to notice them.
+        When a task ends, a queue's concurrency limit may let another task start. The service does not always
+        wake long polls for that, so the task could otherwise wait until the service's next periodic check.
         """
         self._vacated.append(slot)
         await asyncio.sleep(0)  # the other attempts of a batch share the claim

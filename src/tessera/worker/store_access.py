@@ -109,9 +109,9 @@ class LoopTransport(ThreadedTransport):
 
 
 async def task_ready(store: AsyncTessera, queues: Collection[str]) -> None:
-    """Wait until a task may have become ready in one of the queues since the last claim through `store`.
+    """Wait for a hint that one of `queues` may have a new task ready.
 
-    This is only a hint, and some transports never give it. The caller must also claim after a timeout.
+    Some kinds of store never give this hint, so the caller must use a timeout and then claim anyway.
     """
     if isinstance(store.door, LoopTransport):
         await store.door.task_ready(queues)
@@ -122,8 +122,8 @@ async def task_ready(store: AsyncTessera, queues: Collection[str]) -> None:
 def async_view(store: Tessera) -> tuple[AsyncTessera, bool]:
     """Return an async wrapper for the store, and whether its claims can wait for a task (long-poll).
 
-    Call this on the event loop that will use the wrapper. The caller must close the wrapper. That leaves
-    the original store open.
+    Call this on the event loop that will use the wrapper. The caller must close the wrapper, which does not
+    close `store`.
     """
     transport = store.door
     if isinstance(transport, HttpTransport):

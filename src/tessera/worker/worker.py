@@ -82,8 +82,8 @@ class Worker:
                 all that the API key allows.
             wait_seconds: How long each claim waits for a task (long polling), from 0 to 30. Applies only when
                 the store is a service.
-            poll_seconds: The longest pause between claims when not long-polling, as on a local store. With an
-                SQLite file or PostgreSQL, a new task ends the pause, unless `ask_before_claims` is used.
+            poll_seconds: The longest pause between claims when not long polling. With SQLite or PostgreSQL,
+                the worker usually wakes as soon as a task arrives.
             grace_seconds: How long handlers may keep running after the worker is asked to stop.
             listener: Receives a report for each attempt. By default, reports are logged to `tessera.worker`.
             key: The API key with which to open `store`.
@@ -95,7 +95,9 @@ class Worker:
         if parallel < 1:
             raise ValueError("parallel must be at least 1")
         if key is not None and isinstance(store, Tessera):
-            raise ValueError("`key` cannot be used with an open store; pass store.as_key(key) instead")
+            raise ValueError(
+                "`key` cannot be used with an open store; omit `key` and pass `store=store.as_key(key)`"
+            )
         self._store = store
         self._key = key
         self._runtime = runtime or real_runtime()

@@ -1,4 +1,5 @@
-"""The OpenAPI 3.1 document, generated from the operation table, the models and the error classes.
+"""The OpenAPI 3.1 document, generated from Tessera's operations, models and error classes.
 
-`python -m tests.service.openapi.error_scan` regenerates each operation's errors in `operation_errors.py`.
+`operation_errors.py` lists the errors that each operation can raise. To regenerate that file, run `python -m
+tests.service.openapi.error_scan`.
 """

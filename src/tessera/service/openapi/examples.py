@@ -37,10 +37,10 @@ class Examples:
         return self._of(schema, is_request=False)
 
     def field(self, name: str, schema: Schema, is_request: bool = True) -> Any:
-        """Return an example value for a field.
+        """Return an example value for the field `name`.
 
-        The example from `field_texts` is used if it fits the schema. Otherwise an example is generated from
-        the schema.
+        A handwritten example is preferred, if there is one that fits `schema`. Otherwise an example is
+        generated from `schema`.
         """
         doc = FIELDS.get(name)
         if doc is None or "const" in schema or not self._fits(doc.example, schema):

@@ -1,7 +1,7 @@
 """Descriptions and example values for model fields, keyed by field name.
 
-A field name has the same description in every model, unless `_MODEL_OVERRIDES` has an entry for the model. A
-field that is not listed gets an example derived from its schema.
+`FIELDS` applies to every model, and `_MODEL_OVERRIDES` has the exceptions for particular models. A field that
+is in neither table gets an example derived from its schema.
 """
 
 from __future__ import annotations

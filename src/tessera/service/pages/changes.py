@@ -77,9 +77,9 @@ class Changes:
         return found if found is not None and found.key_id == request.caller.key_id else None
 
     def latest(self, request: PageRequest) -> list[Progress]:
-        """Return the bulk task changes that were started with the user's API key, newest first.
+        """Return the progress of the user's bulk actions, such as requeuing many tasks, newest first.
 
-        Changes that affected no task are omitted.
+        The user is identified by API key. Actions that affected no task are omitted.
         """
         own = [
             change
@@ -251,9 +251,9 @@ class Changes:
             yield batch
 
     async def _affected_batches(self, request: PageRequest, change_id: str) -> AsyncIterator[list[str]]:
-        """Yield the ids of the tasks that a bulk change affected, in batches.
+        """Yield the tasks that a bulk change affected, as lists of the form `[label, id, id, ...]`.
 
-        Each batch starts with a label that says what happened to its tasks: `[_CANCELLED, id, id, ...]`.
+        The label says what happened to the tasks: they were created, cancelled, dismissed or edited.
         """
         beyond = 0
         while True:

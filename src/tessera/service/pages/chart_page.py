@@ -84,8 +84,8 @@ def _link(
 ) -> Link | None:
     """Return the link for the chart interval that begins at `start`.
 
-    The link zooms in on the interval. If the chart cannot zoom further, the link lists the interval's tasks.
-    Tasks cannot be listed by model, so a chart that is filtered by model then has no link.
+    The link zooms in on the interval. At maximum zoom, it lists the interval's tasks instead. Returns None at
+    maximum zoom if `view` filters by LLM model, because the task list has no such filter.
     """
     if (closer := period.zoomed(start)) is not None:
         return Link(path_of("admin", "charts", **closer.fields, **view), "Zoom in")

@@ -78,11 +78,11 @@ class Answer:
     def _is_untouched(self, field: Field) -> bool:
         """Return True if the user left `field` blank or at its prefilled value.
 
-        A group (the inputs of a nested object) is untouched if all its inputs are. The exception is a group
-        with a default value: it always counts as changed, so that the prefilled values are submitted.
+        A group of inputs is untouched if all its inputs are and the group has no default value.
         """
         if field.widget != "group":
             return self._texts(field) in ([], field.prefilled)
+        # An untouched group is not submitted, which would lose its prefilled default values.
         return field.default is None and all(map(self._is_untouched, field.parts))
 
     def _empty(self, field: Field) -> bytes | None:

@@ -37,10 +37,10 @@ class LimitPages(Handlers):
         )
 
     async def define(self, request: PageRequest) -> Response:
-        """Set a concurrency or rate limit from the submitted form.
+        """Set a concurrency or rate limit from the submitted form, for one queue or across all queues.
 
-        If both numbers are blank, a queue's limit is removed. A limit across all queues remains, but only
-        shares the resource's pauses between queues. `unshare` removes that limit.
+        For one queue, leaving both numbers blank removes the limit. Across all queues, blank numbers leave
+        the resource unlimited, but pausing it in one queue then pauses it in every queue.
         """
         numbers = {
             name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)
@@ -51,8 +51,8 @@ class LimitPages(Handlers):
             )
         elif request.form_value("kind").strip() or not (resource := request.form_value("resource").strip()):
             raise InvalidRequest(
-                "a limit across all queues needs a resource (such as provider:openai), "
-                "and cannot have a task kind"
+                "to set a limit across all queues, enter a resource (such as provider:openai) "
+                "and leave the task kind blank"
             )
         else:
             params = models.decode(strict_json({"resource": resource, **numbers}), models.DefineSharedLimit)

@@ -1,10 +1,11 @@
 """The long poll that tells an open web UI page when to refresh.
 
-All pages share one watcher, which reads the store only after a commit and only while a page is waiting.
+All pages share one watcher, which reads the store only while a page is waiting. After each commit, the
+watcher checks the event log for changes. It also checks each running task for progress reports, transcripts
+and steps, because those are not logged.
 
-The watcher finds most changes in the event log. Progress reports, transcripts and steps are not logged, so
-the watcher also checks each running task for those. PostgreSQL does not announce such writes, so there the
-watcher polls while any task is running.
+PostgreSQL sends no notification for the unlogged writes. On PostgreSQL, the watcher therefore also polls
+while any task is running.
 """
 
 from __future__ import annotations

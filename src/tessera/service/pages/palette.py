@@ -19,8 +19,8 @@ class Palette:
     def colours(self, dimension: str, names: Sequence[str]) -> dict[str, str]:
         """Return the colour of each series name in one chart. `dimension` is "queue", "worker" or "model".
 
-        A name keeps the colour that it had in earlier charts. If two of `names` had the same colour, the
-        later name is reassigned the least used free colour.
+        A name keeps the colour that it had in earlier charts, unless another name in this chart has that
+        colour too.
         """
         known = self._known.setdefault(dimension, {})
         chosen: dict[str, str] = {}

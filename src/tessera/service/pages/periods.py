@@ -108,7 +108,7 @@ def requested(fields: Mapping[str, str], now_us: int, default: str = "1d") -> Pe
         return between(seconds_of(fields["since"], "since"), seconds_of(fields["until"], "until"), now)
     within = fields.get("within") or default
     if within not in _LENGTHS:
-        raise InvalidRequest(f"within: must be one of {', '.join(_LENGTHS)}")
+        raise InvalidRequest(f"within: the time range must be one of {', '.join(_LENGTHS)}")
     length, unit = _LENGTHS[within]
     until = (now // unit + 1) * unit
     return between(until - length, until, now, within)

@@ -20,9 +20,10 @@ HEADING_CHARS_MAX = 240
 class Row(Struct, frozen=True):
     """One open question in the web UI's list of questions.
 
-    If the task has stopped to wait for the answer, `park` says how many times it has stopped for input so
-    far. If the task keeps running, `park` is None. `buttons` is set if the user can answer with one click,
-    directly in the list.
+    Attributes:
+        park: Numbers the task's waits for input, such as 2 if this is its second wait. None if the task keeps
+            running while the question is open.
+        buttons: Set if the user can answer with one click, directly in the list.
     """
 
     path: str

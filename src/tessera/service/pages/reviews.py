@@ -39,8 +39,8 @@ class ReviewPage(Handlers):
     async def submit(self, request: PageRequest) -> Response:
         """Handle the review form, and record the reviewer's decision.
 
-        If the user clicked a line number instead of a decision, show the page again with a comment box on
-        that line.
+        Clicking a line number in the diff also submits the form, but without a decision. The page is then
+        shown again with a comment box on that line.
         """
         question, review = await self._load(request)
         decision = request.form_value("decision")

@@ -43,7 +43,7 @@ class SchedulePages(Handlers):
         try:
             brief = Raw(strict_json(msgspec.json.decode(request.form_value("brief") or "{}")))
         except msgspec.MsgspecError as error:
-            raise InvalidRequest("brief: must be a JSON object") from error
+            raise InvalidRequest("brief: the task's input must be a JSON object") from error
         task = {"queue": request.form_value("queue"), "kind": request.form_value("kind"), "brief": brief}
         fields = {
             "name": request.form_value("name"),

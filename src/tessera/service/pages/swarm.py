@@ -65,7 +65,8 @@ class SwarmPages(Handlers):
     async def card(self, request: PageRequest) -> Response:
         """Show the detail page of a task on the board.
 
-        Given the id of a task that merges or revises an agent's branch, this shows the original task.
+        A follow-up task, such as one that merges an agent's branch, has no page of its own. Its id shows the
+        task for which the agent wrote the branch.
         """
         check_query(request.fields)
         found = await self._details(request)

@@ -185,10 +185,10 @@ class Tasks(Handlers):
     async def _changeable(
         self, request: PageRequest, filters: dict[str, str], total: models.TaskCount, scans: int
     ) -> models.TaskCount:
-        """Count the matching tasks that a bulk action can change.
+        """Count the tasks that match `filters` and that a bulk action can change.
 
-        Normally, count the unfinished tasks. If the filter selects dead or cancelled tasks, count those that
-        have not been requeued or dismissed.
+        Without a state filter, only unfinished tasks count. With a filter for dead or cancelled tasks, a task
+        counts unless a user has already requeued it or dismissed it (marked it as handled).
         """
         state = filters.get("state")
         if not request.caller.admin or not total.count or state in (*UNFINISHED, "done"):

@@ -186,9 +186,9 @@ def revealed(content: str) -> Markup:
 
 
 def document(raw: msgspec.Raw | str | None) -> str:
-    """Format a JSON document with indentation, leaving control characters escaped.
+    """Format a JSON document with indentation, for display.
 
-    A document that is a multi-line string is shown as plain lines.
+    If the whole document is one multi-line string, return the string's text, with real line breaks.
     """
     if raw is None:
         return ""

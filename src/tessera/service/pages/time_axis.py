@@ -76,8 +76,8 @@ class TimeAxis:
 def _shortened(gaps: Sequence[tuple[int, int]], total: int) -> tuple[set[tuple[int, int]], int]:
     """Choose the idle gaps that would dominate the timeline and should be compressed.
 
-    Returns those gaps, and the timeline's duration without them. Each chosen gap is longer than that
-    remaining duration, and longer than a second.
+    Returns those gaps, and the timeline's duration without them. For example, an hour's gap between two
+    one-minute steps is chosen, which leaves two minutes.
     """
     longest = sorted(gaps, key=lambda gap: gap[0] - gap[1])[:_BREAKS_MAX]
     count, rest, remaining = 0, total, total

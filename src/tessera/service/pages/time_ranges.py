@@ -17,5 +17,5 @@ def since(span: str | None, now_us: int) -> str | None:
     if not span:
         return None
     if span not in _SECONDS:
-        raise InvalidRequest(f"within: must be one of {', '.join(SPANS)}")
+        raise InvalidRequest(f"within: the time range must be one of {', '.join(SPANS)}")
     return rfc3339(now_us - _SECONDS[span] * SECOND_US)

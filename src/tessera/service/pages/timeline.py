@@ -270,8 +270,8 @@ def _step_bar(step: StepOutline) -> Bar:
 def _step_rows(task_id: str, steps: Sequence[StepOutline]) -> list[Row]:
     """Return a timeline row for each step.
 
-    If there are many steps, similarly named steps share a row. The last few failed steps of each group also
-    get their own rows.
+    If there are many steps, similarly named steps share a row. Below each shared row, its last few failed
+    steps are also shown separately.
     """
     if len(steps) <= STEP_ROWS_MAX:
         return [step_row(task_id, step, 1) for step in steps]

@@ -25,7 +25,8 @@ _MARGIN: Final = 6
 class Box(Struct, eq=False):
     """The position and size of a node in the graph.
 
-    A box without a node reserves space for an edge that skips a layer.
+    Nodes are arranged in layers (columns or rows). Where an edge passes through a layer, a box with no `node`
+    keeps space free for the edge.
     """
 
     node: Node | None
