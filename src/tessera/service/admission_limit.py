@@ -9,7 +9,8 @@ already in progress, and the sync of its own commit.
 - If claims take longer, they are delaying each other and other operations. The limit falls.
 
 The longer a sync takes, the more claims can be processed during it, so a slow disk gets a higher limit. On a
-very fast disk, two syncs would leave no time to batch commits, so claims may always take at least 20 ms.
+very fast disk, two syncs would leave no time to batch commits. The limit therefore never falls while claims
+take less than 20 ms.
 
 This module does no I/O: callers pass in times and latencies.
 
