@@ -115,7 +115,7 @@ def test_open_finds_a_worktree_by_its_name(
         assert open_from(directory).startswith(f"{worktree.path.parent}/opened.{os.getpid()} unfinished")
     assert repository.worktrees.all() == []
     choice.remember(repository.clone.state, config.Sandbox())
-    with pytest.raises(NotFound, match="has expired, or it ran without the sandbox"):
+    with pytest.raises(NotFound, match="was not found in the sandbox"):
         open_from(old_location)
     choice.remember(repository.clone.state, config.Sandbox(enabled=False))
     with pytest.raises(NotFound, match="in another repository"):

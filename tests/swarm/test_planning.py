@@ -58,7 +58,7 @@ def test_the_budget_ends_the_corrections_and_keeps_the_answer(project: Project, 
 
     output = cli.run("plan", "\n> stop I need more time.\n> say - [ ] Alpha", "--agent", AGENT, code=1)
 
-    assert "the budget for one task is spent" in output
+    assert "the agent has used up its budget" in output
     assert "cost: $0.25" in output
     assert ".tessera/plans/draft-" in output
     assert drafts(project) == ["I need more time.\n"]

@@ -157,7 +157,7 @@ def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None
     payload = dsse.unverified_payload(own.encode())
     changed = base64.b64encode(payload.replace(b"Do ", b"do ")).decode()
     for envelope, why in (
-        (own.replace(json.loads(own)["payload"], changed), "its signature does not match"),
+        (own.replace(json.loads(own)["payload"], changed), "the signature does not match"),
         (earlier, "is about another commit"),
         (dsse.sign(payload, bytes(32)).decode(), "signed by the untrusted key"),
     ):

@@ -222,7 +222,7 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     team.close(number)
     swarm.reach("a", "failed", rounds=3)
     assert "timeout" in swarm.prompts("a")[2]
-    assert swarm.outcome("a")["why"] == f"a person has closed {pull['html_url']} unmerged"
+    assert swarm.outcome("a")["why"] == f"a person has closed {pull['html_url']} without merging it"
     assert (len(team.pulls()), len(team.comments(number)), team.files(pull["head"]["ref"])["a"]) == (
         1,
         2,

@@ -35,7 +35,7 @@ def schema_for(review: Review) -> dict[str, Any]:
     """Return the JSON Schema for a person's answer to `review`.
 
     The schema requires the id of the reviewed commit, so an answer about another commit is rejected. It also
-    contains the diff's hash, so each commit and diff has a different schema.
+    contains the diff's hash, so callers can compare schemas to detect an outdated question.
     """
     text = {"type": "string", "maxLength": COMMENT_CHARS_MAX}
     fields = {"file": text, "line": {"type": "integer", "minimum": -(2**31), "maximum": 2**31}, "text": text}

@@ -65,10 +65,9 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
 
 
 def resolve(context: Context, *, keep: Kind | None = None) -> None:
-    """Mark the current task's reported problems as resolved.
+    """Close the questions that asked a person to unblock the current task.
 
-    Each problem was posted as a question on the task, so this answers those questions. Failed dependencies
-    and problems of the kind `keep` stay open.
+    A question stays open if it is about a failed dependency, or if its kind of problem equals `keep`.
     """
     for asked in context.handover.questions:
         if asked.answered_at is None and kind_of(asked) not in (None, Kind.DEPENDENCY, keep):
@@ -77,9 +76,9 @@ def resolve(context: Context, *, keep: Kind | None = None) -> None:
 
 
 def was_answered(context: Context, kind: Kind) -> bool:
-    """Return True if a person replied to the report of a problem with this task.
+    """Return True if a person answered a question about a `kind` problem on the current task.
 
-    Only problems of the given `kind` count.
+    Tessera's own automatic answer, "Resolved.", does not count.
     """
     return any(
         kind_of(asked) is kind and asked.answered_at is not None and asked.answer != "Resolved."
@@ -106,7 +105,7 @@ def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
 
 
 def tag(kind: Kind, subject: str = "") -> str:
-    """Return the tag that marks a question as the report of a blocked task.
+    """Return the tag that identifies a question as Tessera's request to unblock a task.
 
     `kind` is the type of problem, and `subject` is an optional detail, such as a failed dependency's id.
     Callers store the tag in the `$comment` field of the question's JSON Schema.
@@ -125,9 +124,10 @@ def description(question: Question) -> tuple[str, str]:
 
 
 def is_reserved(text: str) -> bool:
-    """Return True if `text` could be mistaken for Tessera's own report of a blocked task.
+    """Return True if the question `text` ends with a phrase that is reserved for Tessera.
 
-    Older releases marked those reports only by a fixed closing text, which is still recognized.
+    Older releases ended their requests to unblock a task with this phrase. Tessera still treats any question
+    that ends this way as its own, so agents must not use the phrase.
     """
     return text.endswith(problems.RELEASED_ENDING)
 

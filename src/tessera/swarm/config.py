@@ -67,17 +67,18 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         prompt: Text to put before each task.
         allow: Actions to approve automatically when the sandbox is off. A rule has a kind (`execute`, `read`,
             `edit`, `fetch`, …, or `all`) and a pattern, as in `"execute make *"`.
-        answer_wait_seconds: How long an agent keeps running after it asks for permission. It then stops until
-            the answer arrives, and other tasks proceed.
+        answer_wait_seconds: How long an agent waits for an answer after it asks for permission. After that,
+            its task is set aside until the answer arrives, and other tasks proceed.
         mode: The program's permission mode, such as `acceptEdits`, `plan` or `read-only`.
-        task_usd: The budget in dollars for all attempts at one task. In a sandbox, subtasks share this
-            budget.
+        task_usd: The budget in dollars for all attempts at one task. With the sandbox on, it also covers
+            the task's subtasks, so that an agent cannot get more by creating subtasks.
         task_tokens: The budget per task in tokens, for programs such as Codex that report no dollars.
-        account: Agents with the same account pause together at its usage limit. Default: the program's name.
+        account: A name for the provider account that the agents use. When one agent hits a usage limit, all
+            agents with the same account pause. Default: the program's name.
         model: The model to use, for opencode as `provider/model`. A `command` gets it as `TESSERA_MODEL`.
             Default: the program's choice.
-        fallback: Other programs or models to try. Each retry of a task uses the next entry, and the last
-            entry repeats. Live sessions have no fallback.
+        fallback: Other programs or models to try. Each retry of a task uses the next entry. Once the list
+            runs out, retries keep using the last entry. Live sessions have no fallback.
     """
 
     program: NonBlank | None = None
@@ -99,7 +100,7 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if (self.program is None) == (self.command is None):
-            raise ValueError("set either `program` or `command`")
+            raise ValueError("an [[agents]] block needs either `program` or `command`, but not both")
         if self.live and self.program is None:
             raise ValueError(
                 'a live session needs a `program`, such as "claude": replace `command`, or remove `live`'
@@ -108,8 +109,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError("a live session cannot have a `fallback`: remove `fallback` or `live`")
         if self.command and any(fallback.program for fallback in self.fallback):
             raise ValueError(
-                "`fallback` cannot set a `program` in an [[agents]] block that uses `command`:"
-                " remove `program` from the fallback"
+                "agents that run a `command` cannot fall back to another program:"
+                " remove `program` from their `fallback`"
             )
         Rules(self.allow)  # raises ValueError for an invalid rule
 
@@ -141,7 +142,7 @@ class Budget(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
-    """The `[workspace]` section: how a worktree is prepared for an agent or for the check.
+    """The `[workspace]` section: how a worktree is prepared for an agent or the pre-merge check.
 
     Attributes:
         setup: A shell command that runs before the agent or the check. Servers that it starts run until
@@ -153,9 +154,9 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
         copy: Git-ignored files to copy from your checkout, in gitignore syntax. Patterns in a
             `.worktreeinclude` file are added. An ignored directory is searched only if a pattern names it.
         caches: Persistent directories that all worktrees share concurrently. Each key is a cache's name.
-            Its value is where to symlink the cache in the worktree, or `""` for no symlink. The cache's path
-            is in the variable `TESSERA_CACHE_NAME`, with the name in capitals. Do not link `node_modules`,
-            which `npm ci` empties.
+            Its value is where to symlink the cache in the worktree, or `""` for no symlink. A variable holds
+            each cache's path, such as `TESSERA_CACHE_PIP` for a cache named `pip`. Do not link
+            `node_modules`, which `npm ci` empties.
         ports: How many free, consecutive ports each worktree leases, as `TESSERA_PORT_0`, `TESSERA_PORT_1`,
             and so on.
         timeout_seconds: The time limit of setup, of teardown and of each commit hook.
@@ -181,8 +182,8 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
             parts = Path(link).parts
             if link and (not parts or link.startswith(("/", "~")) or {"..", ".git"} & set(parts)):
                 raise ValueError(
-                    f"the cache {name!r} cannot be linked at {link!r}: use a path inside the worktree, such"
-                    ' as "target", or "" for no link'
+                    f"`caches` has an invalid symlink path {link!r} for {name!r}: use a path inside the"
+                    ' worktree, such as "target", or "" for no symlink'
                 )
 
 
@@ -190,8 +191,8 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[sandbox]` section: how agents, setup commands, hooks and the check are confined.
 
     Attributes:
-        enabled: Whether to use the sandbox. After a swarm has run with the sandbox, removing this section
-            does not turn the sandbox off: set this to `false`.
+        enabled: Whether to use the sandbox. Once a swarm has run with the sandbox, only `enabled = false`
+            turns it off. Removing the section is not enough.
         backend: The mechanism on Linux. `"auto"` uses bubblewrap, or Landlock if bubblewrap cannot start.
         network: The hosts that commands can reach, as in `["pypi.org", "*.pythonhosted.org",
             "localhost:5432"]`. Agents can also reach their model.
@@ -223,17 +224,17 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
             writes your test command.
         into: The target branch, which is created if it is missing. Default: the checked-out branch.
         push: The name or URL of a remote to fetch the target branch from and push it to.
-        force: Force-push the target branch after you rewrite its history. Remote commits that your local
-            branch never had are not overwritten. Needs `push`.
+        force: Force-push the target branch after you rewrite its history. Only commits that were once on
+            your local branch can be overwritten. Needs `push`.
         strategy: How a branch is added to the target. `tessera init` writes `"squash"`. Default: a merge
             commit named after the branch.
-        timeout_seconds: A check that runs longer has failed. `tessera init` writes 1800.
+        timeout_seconds: The time limit of the check. Exceeding it is a failure. `tessera init` writes 1800.
         batch: The most branches that are checked together.
         preflight: What `tessera up` does if the check fails on the target: `"require"` refuses to start,
             `"warn"` explains and continues, and `"skip"` does not run it. `tessera init` writes `"require"`
             for a check that it detected.
-        sign: Whether to sign commits. If unset, a failure to sign is only a warning. Default: git's
-            `commit.gpgsign`.
+        sign: Whether to sign commits. A failure to sign is only a warning, unless you set `sign = true`.
+            Default: git's `commit.gpgsign`.
         hooks: Whether to run `pre-commit` and `commit-msg`. If unset, they run, and a hook whose program is
             missing is only a warning. `tessera init` writes `true`.
         max_file_mb: Reject files that grow beyond this many megabytes. `tessera init` writes 10.
@@ -293,8 +294,8 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError("set either `program` or `command` under [review], not both")
         if not self.agent and any((self.model, self.prompt, self.task_usd, self.task_tokens, self.account)):
             raise ValueError(
-                "`model`, `prompt`, `task_usd`, `task_tokens` and `account` are for a reviewer agent:"
-                " set its `program` or `command` under [review], or remove them"
+                "[review] has settings for a reviewer agent, but no reviewer: set `program` or `command`,"
+                " or remove `model`, `prompt`, `task_usd`, `task_tokens` and `account`"
             )
 
     @property
@@ -312,7 +313,8 @@ class PullRequests(Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         merge: Merge when CI has passed and the forge allows it, instead of leaving that to people.
         rounds: How many times a task may be returned to its agent to fix CI failures, comments or conflicts.
-        ci: With `merge`, wait until at least one CI job has reported a result.
+        ci: Whether to expect CI. If true, `merge` waits until at least one CI job has reported a result. Set
+            it to `false` for a repository without CI.
     """
 
     merge: bool = False
@@ -380,7 +382,7 @@ class Provenance(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[provenance]` section: publish a signed record (statement) of each merge.
 
     Attributes:
-        publish: Whether to publish the statements. Without the section, they are not published.
+        publish: Whether to publish the statements. Adding the section turns publishing on.
     """
 
     publish: bool = True
@@ -451,9 +453,12 @@ def parse(content: bytes, path: Path) -> Swarm:
             raise InvalidRequest(f'{path}: pull requests need a remote: set push = "origin" under [landing]')
         if forge.pull_requests and swarm.landing.tick:
             raise InvalidRequest(
-                f"{path}: ticking a plan's checkboxes would make pull requests conflict,"
-                " because they would all edit the same file: remove `tick` from [landing]"
+                f"{path}: `tick` cannot be used with pull requests, because every pull request would edit"
+                " the same plan file and conflict. Remove `tick` from [landing]"
             )
         if forge.issues and forge.issues.queue not in (None, *swarm.queues):
-            raise InvalidRequest(f"{path}: [forge.issues]: no agents work on the queue {forge.issues.queue}")
+            raise InvalidRequest(
+                f"{path}: [forge.issues]: no agents work on the queue {forge.issues.queue}. Correct `queue`,"
+                " or add that name to `queues` under [[agents]]"
+            )
     return swarm

@@ -79,9 +79,9 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
     program = None if saved is None else PROGRAMS.get(saved.program)
     if not (saved and program and program.fork_arguments and _SESSION_ID.fullmatch(saved.session)):
         raise NotFound(
-            f"{name} has no conversation to open: the task has not started, or Tessera cannot reopen its"
-            " agent's conversations. This works only for Claude Code, Codex and OpenCode, without the `live`"
-            " or `command` setting in swarm.toml"
+            f"{name} has no conversation to open: either the task has not started, or its agent is not"
+            " supported. Tessera can reopen conversations of Claude Code, Codex and OpenCode. Agents that"
+            " use `live` or `command` in swarm.toml are not supported"
         )
     repository = Repository(root, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)
@@ -97,7 +97,9 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
 
 
 def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspaces | None:
-    """Return sandboxed `Workspaces` for reopening a conversation, or None if no sandbox is needed.
+    """Prepare the sandbox in which to reopen the agent conversation recorded in `saved`.
+
+    Return a `Workspaces` that runs commands in the sandbox, or None if no sandbox is needed.
 
     A conversation that ran in a sandbox is always reopened in one, even if the sandbox is now off. The agent
     may have written settings, such as hooks, that would otherwise run unconfined.
@@ -118,9 +120,9 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
         if not settings.enabled:
             return None
         raise NotFound(  # the worktree may have settings that a sandboxed agent wrote
-            "the conversation has expired, or it ran without the sandbox and so cannot be opened in it."
-            " If it ran without the sandbox, set `enabled = false` under [sandbox]"
-            f" in {config.FILE}"
+            "the conversation was not found in the sandbox, and may have expired."
+            " If the agent ran without the sandbox, set `enabled = false` under [sandbox]"
+            f" in {config.FILE} and try again"
         )
     sandbox = Sandbox.open(replace(settings, enabled=True), _say)
     return Workspaces(repository, swarm.workspace if swarm else config.Workspace(), _say, sandbox)

@@ -1,8 +1,10 @@
 """Poll a forge for issue and pull request changes, from only one process at a time.
 
 Every merge worker runs a thread that tries to claim a shared polling task. The lease holder polls, and
-another worker takes over when the lease ends. The result of each poll is saved in that task's checkpoint, so
-that `tessera up --drain` can wait until the forge is up to date before it exits.
+another worker takes over when the lease ends.
+
+The result of each poll is saved in that task's checkpoint. `tessera up --drain` reads it, to avoid exiting
+before issues and pull requests show the tasks' final status.
 """
 
 from __future__ import annotations
@@ -44,9 +46,11 @@ class Progress(Struct, frozen=True):
     failures: int = 0
 
     def is_current(self, counts: Counts) -> bool:
-        """Return True if the forge's issues and pull requests need no further update from Tessera.
+        """Return True if this saved poll result is still up to date.
 
-        That holds if this poll completed all its updates, and `counts` shows that no task has ended since.
+        `counts` holds the store's current task counts. The result is out of date if the poll left work
+        undone, or if a task has ended since the poll, because that task's issue or pull request may need an
+        update.
         """
         return self.ended == ended_in(counts, self.queues)
 
@@ -172,8 +176,8 @@ class _Poller:
     def _wait(self, seconds: float, ended: int) -> None:
         """Wait up to `seconds` for the next poll.
 
-        Return early if all work has finished, so that the forge is updated promptly. `ended` is the number of
-        tasks that had finished at the previous poll.
+        Return early if the queues are idle and a task has finished since the last poll, so that its issue is
+        updated promptly. `ended` is the number of finished tasks at the last poll.
         """
         until_us = self._runtime.elapsed_us() + int(seconds * SECOND_US)
         while (left_us := until_us - self._runtime.elapsed_us()) > 0:

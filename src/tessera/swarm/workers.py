@@ -35,7 +35,7 @@ class Reporter(Listener, Protocol):
     """Reports a worker's activity to the user, such as the start and outcome of each task."""
 
     def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
-        """Wrap the async task handler `handler`, so that its tasks are reported.
+        """Wrap the async task handler `handler` to track its tasks for the progress output.
 
         `is_agent` is True for an agent program such as Claude Code, and False for a shell command.
         """

@@ -104,7 +104,10 @@ def _merge(git: Git, theirs: str) -> None:
     """
     ours = git.resolve(REF)
     if ours is None:
-        raise GitError(f"cannot sync the signed merge records: the git ref {REF} has been deleted")
+        raise GitError(
+            f"cannot sync the signed merge records: the local git ref {REF} has been deleted."
+            " Tessera creates it again at the next merge"
+        )
     if git.is_ancestor(theirs, ours):
         return
     if git.is_ancestor(ours, theirs):

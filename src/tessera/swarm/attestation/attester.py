@@ -36,10 +36,10 @@ class Attester:
     def __init__(
         self, repository: Repository, say: Callable[[str], object], runtime: Runtime, *, publishes: bool
     ) -> None:
-        """Create an attester for the merges into `repository`.
+        """Set up the signing of a provenance statement (an audit record) for each merge.
 
-        With `publishes`, signed statements are pushed to the remote's `tessera-provenance` branch. If there
-        is no remote, they are added to a local branch of that name.
+        With `publishes`, the statements are pushed to the remote's `tessera-provenance` branch. If
+        `repository` has no remote, they go to a local branch of that name.
         """
         self._repository = repository
         self._git = repository.checkout.git

@@ -45,8 +45,8 @@ def sign(payload: bytes, secret: bytes) -> bytes:
 def open_envelope(content: bytes) -> tuple[bytes, str]:
     """Verify a DSSE envelope's signature, and return its payload and the signer's public key.
 
-    Raise `ValueError` if the envelope is invalid or was modified. The signature covers only the payload, so
-    `content` must also match the output of `sign` byte for byte. Even reformatted JSON is rejected.
+    Raise `ValueError` if the envelope is invalid or differs in any byte from what `sign` produced. Even
+    reformatted JSON is rejected.
     """
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
@@ -54,13 +54,14 @@ def open_envelope(content: bytes) -> tuple[bytes, str]:
     envelope = _decode(content)
     (signature,) = envelope.signatures
     key = PUBLIC_KEY.fullmatch(signature.keyid)
+    # The signature covers only the payload, so compare bytes to detect changes to the rest of the envelope.
     if key is None or content != _encode(envelope.payload, signature):
         raise ValueError("the signed envelope was changed after signing")
     try:
         verifier = Ed25519PublicKey.from_public_bytes(bytes.fromhex(key[1]))
         verifier.verify(signature.sig, _signed_bytes(envelope.payload))
     except InvalidSignature:
-        raise ValueError("its signature does not match its content") from None
+        raise ValueError("the signature does not match the signed content") from None
     return envelope.payload, signature.keyid
 
 

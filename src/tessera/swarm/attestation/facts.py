@@ -79,9 +79,10 @@ def _base_of_pull_request(git: Git, commit: str, head: str) -> str | None:
 
 
 def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[TaskView | None, Work | None]:
-    """Find the agent's last merged commit, for a pull request that was merged without the newest one.
+    """Find the newest of the agent's commits that the merged pull request contains.
 
-    Return the task that produced the commit and that task's output, or `(None, None)` if none is found.
+    Use this when a person merged the pull request before the agent's final commit was pushed. Return the task
+    that produced the commit and that task's output, or `(None, None)` if none is found.
     """
     store = candidate.context.store
     for task in reversed(tasks.lineage_of(store, candidate.task)):
@@ -94,7 +95,8 @@ def _earlier_round(git: Git, candidate: Candidate, landed: Landed) -> tuple[Task
 def _author(store: Tessera, task: TaskView, work: Work) -> tuple[str | None, str | None]:
     """Return the names of the agent program and the model that produced `work`.
 
-    The task's checkpoint is preferred to the commit's trailers, which a git hook can rewrite.
+    The names are read from the task's checkpoint if possible. The commit's trailers are only a fallback,
+    because a git hook can rewrite them.
     """
     if saved := checkpoint.read(store.handover(task.task_id).checkpoint):
         return saved.program, saved.model

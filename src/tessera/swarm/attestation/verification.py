@@ -148,8 +148,8 @@ class _Verifier:
     def _landings_with(self, parts: set[str], others: Iterable[str]) -> Iterator[str]:
         """Yield each commit in `others` that was merged together with a commit in `parts`.
 
-        A merge of several commits has a single provenance statement, which belongs to the last commit and
-        lists the earlier ones. This searches those lists without checking signatures.
+        When several commits are merged at once, only the last gets a signed record, which lists them all.
+        This reads the records of `others` without checking their signatures.
         """
         for commit in others:
             for blobs in self._index[commit].values():
@@ -163,7 +163,7 @@ class _Verifier:
             try:
                 copies = [self._open(blob, commit, tree) for blob in blobs]
             except _Invalid as error:
-                raise _Invalid(f"the statement {path} is not valid: {error}") from None
+                raise _Invalid(f"the provenance statement {path} is not valid: {error}") from None
             yield copies[0]
 
     def _open(self, blob: str, commit: str, tree: str) -> Signed:
@@ -173,7 +173,7 @@ class _Verifier:
             raise _Invalid(error) from None
         self.signers.add(key)
         if key not in self._trusted:
-            raise _Invalid(f"it is signed by the untrusted key {key}")
+            raise _Invalid(f"it is signed by the untrusted key {key}. To trust that key, pass it to --trust")
         try:
             signed = msgspec.json.decode(payload, type=Statement)
         except msgspec.DecodeError:
@@ -181,7 +181,7 @@ class _Verifier:
         if not signed or (signed.type, signed.predicate_type) != (statement.TYPE, statement.PREDICATE_TYPE):
             raise _Invalid("the statement's format is unknown. Try a newer version of Tessera")
         if signed != statement.about(commit, tree, signed.predicate):
-            raise _Invalid("the signed content is about another commit or tree")
+            raise _Invalid(f"the statement is about another commit or tree, not commit {commit[:12]}")
         if self._store is not None:
             _compare(self._store, signed.predicate.receipt)
         return Signed(signed, key)
@@ -194,7 +194,7 @@ def _compare(store: Tessera, receipt: Receipt | None) -> None:
     """
     if receipt is None:
         raise _Invalid(
-            "it has no receipt (proof of a submitted result) to compare with the store."
+            "the statement has no receipt (proof of a submitted result) to compare with the store."
             " To check only its signature, omit --store and --receipts"
         )
     kept: list[tuple[int, str | None]]
@@ -204,9 +204,12 @@ def _compare(store: Tessera, receipt: Receipt | None) -> None:
         try:
             kept = [(one.fencing_token, one.sha256) for one in store.removed_task(receipt.task_id).receipts]
         except NotFound:
-            raise _Invalid(f"the store has no task {receipt.task_id}: check --store") from None
+            raise _Invalid(
+                f"the store has no task {receipt.task_id}, which the statement names."
+                " Check that --store is the store that ran this task"
+            ) from None
     if (receipt.fencing_token, receipt.sha256) not in kept:
         raise _Invalid(
-            f"the store has a different receipt for {receipt.task_id} than the signed one."
+            f"the store has a different receipt (result hash) for task {receipt.task_id} than the statement."
             " Check that --store is the store that ran this task"
         )

@@ -171,10 +171,10 @@ class Monitor:
 def _parked(
     store: Tessera, queues: Sequence[str] | None
 ) -> Iterator[tuple[Dependency | None, list[Question]]]:
-    """Yield `(dependency, questions)` for each dependency whose failure made tasks wait for input.
+    """Yield the open questions about failed dependencies, as `(dependency, questions)` pairs.
 
-    `questions` holds the open question of each waiting task. `dependency` is None if it is no longer in a
-    failed state, for example because it was requeued.
+    Each blocked task has one question. If a dependency has since recovered, for example because it was
+    requeued, its pair is `(None, questions)`.
     """
     by_dependency: dict[str, list[Question]] = {}
     for queue in queues or (None,):

@@ -41,13 +41,13 @@ class Gate:
     def __init__(
         self, store: Tessera, say: Callable[[str], object], *, has_lander: bool, pull_requests: bool = False
     ) -> None:
-        """Set up the dependency checks.
+        """Set up the checks that make a task wait until its dependencies are finished and merged.
 
-        `has_lander` says whether a merge worker will run. Without one, a queued merge may never happen, so
-        tasks wait only for merges in progress.
+        `has_lander` says whether a merge worker will run. If not, tasks do not wait for merges that are only
+        queued, because those may never start.
 
-        With `pull_requests`, a task also waits until its subtasks are merged. Otherwise its pull request
-        would include their commits.
+        With `pull_requests`, a task also waits until its subtasks are merged. This keeps their commits out of
+        the task's own pull request.
         """
         self._pull_requests = pull_requests
         self._store = store
@@ -57,9 +57,10 @@ class Gate:
         self._reported: set[str] = set()  # the ids of failed tasks
 
     def guard(self, handler: Handler) -> Handler:
-        """Wrap an async task handler, so that it runs only once the task's dependencies are ready.
+        """Wrap an async task handler so that each task first waits for its dependencies.
 
-        Until then, the task is postponed. If a dependency has failed, a person is asked what to do.
+        A task is postponed while a dependency is unfinished or being merged. If a dependency has failed, a
+        person is asked what to do.
         """
 
         async def guarded(lease: Lease, context: Context) -> Any:
@@ -80,7 +81,8 @@ class Gate:
 
         - `Release`, to try again later.
         - `Park`, to ask a person about a failed dependency.
-        - The finished task's output, if the task only groups dependencies (a join task).
+        - An output dict, which completes a join task. A join task only groups dependencies and needs no
+          agent.
         """
         lease, saved = context.lease, checkpoint.read(context.handover.checkpoint)
         is_paid = saved is not None and saved.failures == lease.failures and (saved.finished or saved.answer)
@@ -111,8 +113,8 @@ class Gate:
     def _is_passed_on(self, dependency: Dependency, join: Lease) -> bool:
         """Return True if `dependency` is a direct dependency of `join` and has unmerged commits.
 
-        `join` is a task that only groups dependencies. Its output lists the unmerged ones, so that later
-        tasks can merge those commits into their own branches.
+        `join` is a task that only groups dependencies. Tasks that depend on `join` need those commits, so
+        `join` passes the dependency's id on in its output.
         """
         if dependency.task is None or dependency.state not in (State.DONE, State.LANDING):
             return False

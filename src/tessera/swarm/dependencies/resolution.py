@@ -1,7 +1,7 @@
-"""Find out whether a dependency is unfinished, failed, being merged or merged.
+"""Find out whether a task that another task depends on is unfinished, failed or merged.
 
-This can take several lookups, because a retry, a request for changes and the merge each run as a separate
-task.
+One piece of work can span several tasks, so this can take several lookups. Retries, fixes and the merge all
+run as separate tasks.
 """
 
 from __future__ import annotations
@@ -98,8 +98,9 @@ def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
     """Return the current state of each dependency of the leased task.
 
-    If a dependency only groups other tasks (a join task), the list also includes the members that it reported
-    as unmerged.
+    Some indirect dependencies are included. A join task groups other tasks, and its output lists those whose
+    commits were not yet in the target branch. If a dependency is a finished join task, the tasks in its
+    output are returned too.
     """
     states = {given.task_id: given.state for given in lease.dependencies}
     found: dict[str, Dependency] = {}

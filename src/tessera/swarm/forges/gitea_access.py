@@ -1,8 +1,8 @@
 """Find out who may push to a Gitea repository.
 
-Gitea shows another account's permissions only to administrators. Without admin rights, this module starts
-from the accounts that can be assigned to issues. Those include read-only team members, so write access is
-then confirmed from team or ownership data.
+Gitea shows another account's permissions only to administrators. Without admin rights, this module takes two
+steps. It first lists the accounts to which issues can be assigned. That list includes read-only team members,
+so it then confirms write access from team or ownership data.
 """
 
 from __future__ import annotations

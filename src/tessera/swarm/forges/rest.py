@@ -115,7 +115,9 @@ class RestForge(ABC):
         """Return an issue. Raise `ForgeNotFound` if it has moved to another repository."""
         issue = self._client.get(f"{self._path}/issues/{number}", documents.Issue)
         if self._configured_name(issue.repository_name) != self.repository:
-            raise ForgeNotFound(f"issue {number} of {self.repository} has moved to {issue.repository_name}")
+            raise ForgeNotFound(
+                f"cannot read issue {number} of {self.repository}: it has moved to {issue.repository_name}"
+            )
         return issue.converted()
 
     def blocked_by(self, number: int) -> list[IssueLink]:
@@ -193,8 +195,8 @@ class RestForge(ABC):
     def log_end(self, check: Check, chars_max: int) -> str:
         """Return the end of a CI job's log, or an empty string if the log is missing or has expired.
 
-        If the log cannot be read, return a note that says why. An outage raises `ForgeUnavailable` at first,
-        and returns the note only after `LOG_TRIES` failures.
+        If the log cannot be read, return a note that says why. During an outage, raise `ForgeUnavailable` so
+        that the caller retries. Once `LOG_TRIES` calls for the same job have failed, return the note instead.
         """
         try:
             if (log := self._open_log(check)) is None:
@@ -222,10 +224,10 @@ class RestForge(ABC):
         return self._client.get(self._path, documents.Repository)
 
     def _configured_name(self, repository: str) -> str:
-        """Return `self.repository` if the OWNER/NAME in `repository` refers to this repository.
+        """Normalize an OWNER/NAME from the API to the spelling in Tessera's configuration.
 
-        The API may report the name in a different case, or a new name after a rename. The names of other
-        repositories are returned unchanged.
+        The API may use different capitalization, or a new name after a rename. The name of any other
+        repository is returned unchanged.
         """
         name = repository.lower()
         is_same = name == self.repository.lower() or name == self._repository().full_name.lower()

@@ -38,7 +38,8 @@ def removed(
     """Return a copy of `env` without the forge's tokens.
 
     Drop the variables that hold tokens, such as `GH_TOKEN`, and any other variable whose value contains a
-    token. The tokens to look for are read from the environment `source`.
+    token. The token values are looked up in `source`, normally `os.environ`, because `env` may lack the
+    original variables.
     """
     names = variables(settings) if settings else ()
     values = [value for name in names if len(value := source.get(name, "").strip()) >= TOKEN_CHARS_MIN]

@@ -1,9 +1,11 @@
 """The untrusted git directory of a worktree, used by agents, setup commands, hooks and tests.
 
-It shares the objects of Tessera's private clone through git alternates, and has a snapshot of the clone's
-refs. Untrusted commands may change anything in it, so Tessera never runs git there and follows no symbolic
-link in it. Tessera keeps a second, trusted git directory for each worktree, and the `exchange` module syncs
+Those commands may change anything in this directory, so Tessera never runs git there and never follows its
+symbolic links. Tessera keeps a second, trusted git directory for each worktree. The `exchange` module syncs
 the two.
+
+The directory borrows git objects from Tessera's private clone through git alternates, and has a snapshot of
+the clone's refs.
 
 Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
 """
@@ -85,7 +87,7 @@ class AgentRepository:
         self.refresh()
 
     def refresh(self, keep: Iterable[str] = ()) -> None:
-        """Update the agent's git directory with the current refs, hooks and `info/` files.
+        """Copy the refs, hooks and `info/` files of Tessera's clone to the agent's git directory.
 
         The checked-out branch and the refs in `keep` are not overwritten.
         """

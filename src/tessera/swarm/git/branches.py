@@ -32,7 +32,7 @@ class Branches:
         return branch.startswith(BRANCH_PREFIXES)
 
     def of_task(self, name: str) -> dict[str, str]:
-        """Map the branches of all attempts at a task to their commits, oldest first.
+        """Return `{branch: tip commit}` for every attempt at a task, oldest first.
 
         `name` is the task's id as it appears in branch names.
         """
@@ -77,9 +77,10 @@ class Branches:
         return is_gone
 
     def collect_garbage(self) -> None:
-        """Delete task branches from the private clone if the user has deleted them, then run `git gc`.
+        """Prune the task branches in Tessera's private clone, then run `git gc`.
 
-        Call this only while no agent is running.
+        A branch is deleted if the user's repository no longer has it and no worktree has it checked out. Call
+        this only while no agent is running.
         """
         git, kept = self._clone.git, self._checkout.git.refs(*TASK_BRANCHES)
         lines = git.text("for-each-ref", "--format=%(refname) %(worktreepath)", *TASK_BRANCHES).splitlines()

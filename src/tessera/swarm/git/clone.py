@@ -217,8 +217,8 @@ class Clone:
     def _write_config(self, local: list[Setting]) -> None:
         """Rewrite the clone's git config so that it holds only Tessera's settings.
 
-        Older Tessera releases let agents add settings to the clone's config. Those settings are saved in each
-        existing worktree's git directory, so that agents keep them.
+        Older Tessera releases let agents add their own settings to this config. So that agents do not lose
+        those settings, this method first copies them to each existing worktree's git directory.
         """
         includes = [("include.path", name) for name in (_INHERITED_CONFIG, _OWN_CONFIG)]
         kept = [*includes, *self.format_settings, ("extensions.worktreeconfig", "true")]

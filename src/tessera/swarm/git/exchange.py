@@ -1,8 +1,9 @@
 """Sync a worktree's two git directories: the agent's untrusted one and Tessera's own.
 
-A sync covers HEAD, the task's branch, any merge in progress, and the index. Items that the agent has changed
-since the last sync are verified and copied to Tessera's directory. All other items are copied in the opposite
-direction. Every step is idempotent, so the next sync completes an interrupted one.
+A sync covers four things: HEAD, the task's branch, any merge in progress, and the index. If the agent has
+changed one of them since the last sync, the agent's version is verified and copied to Tessera's directory.
+Otherwise Tessera's version is copied to the agent's directory. Every step is idempotent, so the next sync
+completes an interrupted one.
 
 Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
 """
@@ -60,18 +61,16 @@ class Exchange:
         self._agent = agent
 
     def branch_ref(self) -> str | None:
-        """Return the ref of the task's branch, or None if the worktree has no branch.
-
-        The agent's changes to any other ref are not copied to the private clone.
-        """
+        """Return the ref of the task's branch, or None if the worktree has no branch."""
         branch = ref_files.text(self._own, BRANCH_FILE)
         return ref_files.head_ref(self._own) or (HEADS + branch if branch else None)
 
     def synchronize(self) -> None:
-        """Sync the agent's and Tessera's git directories for this worktree, in both directions.
+        """Sync the worktree's two git directories: the agent's untrusted one and Tessera's own.
 
-        The sync covers HEAD, the task's branch and the index. If the agent's new commits have missing or
-        corrupt objects, discard those commits and raise `GitError`. The working files are kept.
+        The sync covers HEAD, the task's branch and the index, in both directions. If the agent's new commits
+        have missing or corrupt objects, discard those commits and raise `GitError`. The working files are
+        kept.
         """
         with locked(self._own / "tessera-exchange.mutex"):
             stored, record = content_of(self._own / RECORD), _Record()
@@ -88,7 +87,7 @@ class Exchange:
         if problem:
             raise GitError(
                 f"the worktree's new commits are invalid, so Tessera dropped them: {problem}\n"
-                "Their changes are still in the worktree's files."
+                "The changes are still in the worktree's files, and can be committed again."
             )
 
     def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
@@ -153,9 +152,10 @@ class Exchange:
     def _receive_index(self) -> bool:
         """Copy what the agent has staged into the git index that Tessera keeps for this worktree.
 
-        Return False if the agent's index is missing or invalid. Entries are copied one by one, because the
-        agent could have tampered with its index file. Git would trust forged cached trees, or a path such as
-        `../file`.
+        Return False if the agent's index is missing or invalid.
+
+        The agent could have forged its index file, for example with a path such as `../file`. Git trusts the
+        content of an index file, so the entries are added one by one instead of copying the file.
         """
         copy = self._own / "tessera-agents-index"
         ours = self._entries(self._own / "index")
@@ -219,7 +219,8 @@ def copy_index(git_dir: Path, destination: Path) -> bool:
 def _items(git_dir: Path, common_dir: Path, ref: str | None) -> dict[str, str | None]:
     """Read the values of `ref`, HEAD and the `MERGE_*` files from a git directory.
 
-    If a branch other than `ref` is checked out, HEAD is reported as detached at that branch's commit.
+    Only the task's branch, `ref`, is synced. If HEAD points to any other branch, its value is therefore
+    returned as a commit id.
     """
     items = {ref: ref_files.resolve(common_dir, ref)} if ref else {}
     is_on_branch = ref is not None and ref_files.head_ref(git_dir) == ref

@@ -1,11 +1,13 @@
 """Protect Tessera's git commands, which run outside the sandbox, from symlink races.
 
-Git checks a path and then opens it. In between, a process in the worktree could replace a directory with a
-symbolic link. While such processes may be running, git therefore works on a mirror: a hard-linked copy of the
-worktree that no sandbox can reach.
+Git checks a path and then opens it. In between, an agent's process could replace a directory with a symbolic
+link that leads out of the worktree. While an agent's processes may be running, git therefore works on a
+mirror: a hard-linked copy of the worktree that no sandbox can reach.
 
-Running git itself in the sandbox would not help, because a symlink could still redirect a write to git's own
-config. Nor would pausing the processes, because a process can set a timer that resumes it with SIGCONT.
+Two simpler defenses do not work:
+
+- Running git in the sandbox. A symlink could still redirect a write to git's own config.
+- Pausing the agent's processes. A process can set a timer that resumes it with SIGCONT.
 """
 
 from __future__ import annotations
@@ -55,9 +57,10 @@ class Mirror:
         self._lock = git_dir / "tessera-mirror.mutex"
 
     def use_during(self, identities: Iterable[str]) -> None:
-        """Make git run in a private copy of the worktree until the given untrusted processes exit.
+        """Make Tessera's git commands use a copy of the worktree until the given processes exit.
 
-        Each of `identities` is a process id and start time, as `PID:START`.
+        The processes are untrusted, and could redirect git with a symlink in the real worktree. Each of
+        `identities` is a process id and start time, as `PID:START`.
         """
         with suppress(FileNotFoundError), self._processes.open("a") as file:
             file.write("".join(f"{identity}\n" for identity in identities))
@@ -66,9 +69,9 @@ class Mirror:
     def files_for(self, command: str, directory: Path) -> Iterator[Path]:
         """Context manager that yields the working directory to use for the git subcommand `command`.
 
-        This is normally `directory`, in the agent's worktree. While the agent's processes are running, they
-        could swap a subdirectory for a symlink, so a private copy of the worktree is used instead. Git's
-        changes are copied back on exit.
+        If none of the agent's processes are running, this is `directory`. Otherwise it is the same place in a
+        private copy of the worktree, where the agent cannot redirect git with a symlink. Git's changes are
+        copied back on exit.
         """
         if command in _IGNORE_FILES:
             yield directory
@@ -111,9 +114,10 @@ class Mirror:
         return present
 
     def _add(self, name: str, inode: int) -> int | None:
-        """Link the path `name` into the private copy of the worktree, and return its inode number.
+        """Hard-link the worktree's file `name` into the mirror, and return the link's inode number.
 
-        Return None if the path has disappeared or is a special file, such as a pipe.
+        If `inode` is the marker `_DIRECTORY`, create a directory instead. Return None if the file has
+        disappeared or is a special file, such as a pipe.
         """
         target = self._path / name
         if inode == _DIRECTORY:
@@ -130,7 +134,7 @@ class Mirror:
         return None
 
     def _copy_back(self) -> None:
-        """Apply to the real worktree the changes that git made in the private copy.
+        """Copy the file changes that git made in the mirror back to the real worktree.
 
         Git replaces files instead of editing them, so a changed file is recognized by its new inode number.
         """

@@ -22,8 +22,8 @@ _SOURCE: Final = re.compile(rf"^{SOURCE_TRAILER}: ([0-9a-f]+)$", re.MULTILINE)
 def replacements(git: Git, tip: str, *since: str) -> dict[str, str]:
     """Map the ids of agents' original commits to the squashed or rebased commits that replaced them.
 
-    The pairs are read from `Source-Commit` trailers in the history of `tip`. The history of the commits in
-    `since` is skipped. Those commits need not exist in the repository.
+    The pairs are read from `Source-Commit` trailers in `git log tip ^since`. An id in `since` that the
+    repository does not have is ignored.
     """
     entries = git.fields(
         *("log", "-z", "--format=%H%n%B", "--fixed-strings", f"--grep={SOURCE_TRAILER}: "),
@@ -43,9 +43,12 @@ def automatic_merge_message(subject: str, tree: str) -> str:
 def squashed_parts(git: Git, commit: str, includes: Sequence[str], tip: str, *since: str) -> list[str]:
     """Return the ancestors of `commit` that were already squashed or rebased into `tip`.
 
-    Git does not know that they are merged, so merging `commit` could report false conflicts. The candidates
-    are the commits in `includes` (work from other tasks that `commit` builds on) and Tessera's automatic
-    merges of those commits. A merge with manual changes never counts.
+    Git sees these ancestors as unmerged, which can cause false conflicts when `commit` is merged.
+
+    Only two kinds of ancestor are checked:
+
+    - The commits in `includes`, which are other tasks' work that `commit` builds on.
+    - Tessera's automatic merges of those commits, unless they contain manual changes.
     """
     replaced = replacements(git, tip, *since) if includes else {}
     parts = [part for part in includes if part in replaced and git.is_ancestor(part, commit)]

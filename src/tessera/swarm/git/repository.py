@@ -96,9 +96,9 @@ class Repository:
     def starting_point(self) -> str:
         """Fetch, and return the commit from which a new task starts.
 
-        This is normally the tip of the remote's target branch. The local branch is used if there is no
-        remote. It is also used if it has unpushed commits on top of the remote's, unless pull requests are
-        enabled.
+        Without a remote, this is the tip of the local target branch. With pull requests, it is the tip of the
+        remote's target branch. Otherwise it is normally the remote's tip, but the local tip if the local
+        branch is ahead.
 
         Raise `GitError` if the remote is unreachable.
         """

@@ -40,9 +40,9 @@ def remove(locks: Iterable[Path], directories: Sequence[Path]) -> bool:
 def may_be_held(lock: Path, written_at: float, directories: Sequence[Path]) -> bool:
     """Return True if a process may still own the git lock file `lock`.
 
-    Only processes that started before the lock was written (`written_at`) count. Such a process may own the
-    lock if it has the file open, or if it is a git process running in one of `directories`. Git closes the
-    file but keeps the lock while an editor or a hook runs.
+    Only processes that started before the lock was written (`written_at`) count. A process may own the lock
+    if it has the file open. So may any git process running in one of `directories`, because git holds a lock
+    without keeping the file open while an editor or a hook runs.
     """
     for process in psutil.process_iter():
         with suppress(psutil.Error, OSError):  # the process has exited or belongs to another user

@@ -1,7 +1,7 @@
 """Submodules and nested repositories. A branch records only a commit id for each, and none of their files.
 
-Tessera never runs git with a nested repository's config, because an agent could edit that config to make git
-execute any command. It reads the repository's files directly instead.
+An agent could edit a nested repository's config to make git execute any command. Tessera therefore never lets
+git load that config, and reads the files in the nested git directory itself.
 """
 
 from __future__ import annotations

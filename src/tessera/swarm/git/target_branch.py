@@ -133,7 +133,7 @@ class TargetBranch:
     def _is_being_rewritten(self) -> bool:
         """Return True if the user is rebasing or bisecting the target branch.
 
-        A merge made during that time would be undone if the user aborted the operation.
+        Tessera must not merge into the branch then, because aborting the operation would undo the merge.
         """
         for git_dir in (self._checkout.common_dir, *self._checkout.linked_worktrees()):
             for name in ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START"):

@@ -51,7 +51,7 @@ _PATTERN_SYNTAX: Final = re.compile(r"([\\*?\[ ])")
 
 
 class Worktree:
-    """A worktree of the private clone.
+    """A git worktree in Tessera's own clone of the user's repository.
 
     Attributes:
         name: The name of the worktree's directory, which is unique in the clone.
@@ -60,9 +60,9 @@ class Worktree:
             place for Tessera's notes about the worktree.
         agent: The separate git directory for the agent and other untrusted commands.
         git: Runs Tessera's git commands in the worktree. It keeps the two git directories in sync.
-        mirror: A private copy of the files. Tessera runs git there while an agent's processes could tamper
-            with `path`.
-        private: The directory for this worktree's private data, including `agent` and `mirror`.
+        mirror: A copy of the files that the agent cannot reach. Tessera runs git there whenever the agent's
+            processes are running, because they could tamper with `path`.
+        private: The directory that contains `agent` and `mirror`.
     """
 
     def __init__(self, clone: Clone, name: str) -> None:
@@ -100,9 +100,10 @@ class Worktree:
         self.agent.configure(is_sandboxed=is_sandboxed)
 
     def refresh_agent(self) -> None:
-        """Give the agent an up-to-date view of the repository's branches and tags.
+        """Reset the agent's git directory so that the worktree can be reused for another task.
 
-        The state of any unfinished rebase, cherry-pick or bisect is discarded.
+        This updates the branches and tags, and discards any rebase, cherry-pick or bisect that was left
+        unfinished.
         """
         self.synchronize()
         self.agent.forget_operations()
@@ -172,9 +173,9 @@ class Worktree:
             (self.git_dir / _REAL_HEAD).unlink()
 
     def recover_head(self) -> None:
-        """Check out the task's branch again if Tessera crashed while HEAD was temporarily detached.
+        """Check out the task's branch again after a crash inside `staged_since`.
 
-        The `staged_since` context manager detaches HEAD in this way.
+        That context manager detaches HEAD temporarily, so a crash can leave HEAD detached.
         """
         if ref := content_of(self.git_dir / _REAL_HEAD).decode():
             self.git.run("symbolic-ref", "HEAD", ref)
@@ -267,12 +268,13 @@ class Worktree:
 
     @contextmanager
     def generating(self) -> Iterator[None]:
-        """Context manager that excludes the file changes made inside the `with` block from commits.
+        """Context manager that keeps files generated inside the `with` block out of commits.
 
-        Use it around the workspace's setup command. New files become git-ignored in this worktree. A tracked
-        file that the block changes, such as `package-lock.json`, is committed only if it is edited
-        afterwards. Earlier uncommitted work is not affected. This holds even if the process is killed inside
-        the block.
+        Use it around the workspace's setup command. It also works if the process is killed inside the block.
+
+        - New files become git-ignored in this worktree.
+        - Changes to tracked files, such as `package-lock.json`, are left out until the file is edited again.
+        - Uncommitted work from before the block is still committed.
         """
         if self.is_empty():  # with a repaired link, it would look as if an agent had deleted every file
             self.path.mkdir(parents=True, exist_ok=True)

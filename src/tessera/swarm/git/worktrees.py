@@ -166,10 +166,10 @@ class Worktrees:
             self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
     def _publish_abandoned_branch(self, worktree: Worktree, current: str | None) -> None:
-        """Save the task's branch to the user's repository, in case it is no longer checked out.
+        """Save the task's branch to the user's repository if the worktree has left that branch.
 
-        Saving only HEAD would then miss the branch's commits. This happens, for example, when an agent stops
-        in the middle of a rebase.
+        For example, an agent may stop in the middle of a rebase, with HEAD detached. `current` is the
+        checked-out branch, which the caller saves.
         """
         file = worktree.git_dir / BRANCH_FILE
         if file.exists() and (branch := file.read_text()) != current:
@@ -189,7 +189,7 @@ class Worktrees:
     def _was_detached_at(worktree: Worktree, commit: str) -> bool:
         """Return True if Tessera itself detached the worktree's HEAD at `commit`.
 
-        Tessera saves the work to a branch before detaching, so `commit` does not need to be saved again.
+        If so, `commit` is already on a branch, and the caller need not create a branch to preserve it.
         """
         file = worktree.git_dir / _DETACHED_AT
         return file.exists() and file.read_text() == commit

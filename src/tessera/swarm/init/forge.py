@@ -56,7 +56,7 @@ def detect(checkout: Checkout, remote: str, env: Mapping[str, str]) -> config.Fo
 def is_unencrypted(forge: config.Forge) -> bool:
     """Return True if the forge's token would cross the network over plain HTTP.
 
-    `tessera init` never enables such a forge by itself.
+    If so, `tessera init` leaves it to the user to enable the forge.
     """
     return forge.address.scheme == "http" and not is_loopback(urlsplit(forge.url).hostname or "")
 

@@ -1,6 +1,6 @@
-"""Create a task for each issue that has the `[forge.issues]` label ("admit" the issue).
+"""Create a task for each issue that has the label configured under `[forge.issues]`.
 
-If an issue depends on other issues, their tasks are created first.
+This is called admitting the issue. If an issue depends on other issues, their tasks are created first.
 """
 
 from __future__ import annotations

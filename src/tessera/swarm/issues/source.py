@@ -1,7 +1,7 @@
 """Sync tasks and status comments with the forge's labelled issues.
 
-Each poll compares the forge with the store and applies whatever changes are missing. In-memory state is only
-a cache that avoids requests, so another process can take over at any point.
+Each poll compares the forge with the store, then creates or cancels tasks and updates comments to match.
+In-memory state is only a cache that avoids requests, so another process can take over at any point.
 """
 
 from __future__ import annotations
@@ -124,7 +124,8 @@ class IssueSource:
     def _is_cleared(self, number: int) -> bool:
         """Return True if issue `number` has waited long enough for its task to be created.
 
-        Issues wait for up to one poll interval, which gives the author time to add dependencies.
+        A newly seen issue waits until one poll interval after it was last updated. This gives the author time
+        to add dependencies.
         """
         memory, now_us = self._memory[number], self._runtime.now_us()
         if memory.admit_at_us is None:
@@ -157,9 +158,10 @@ class IssueSource:
         return instant_us(reopened_at) >= instant_us(merged_at or landing.updated_at)
 
     def _start_if_unblocked(self, number: int, blockage: blocked.Blockage) -> None:
-        """Start a blocked task if the issues that it depends on have all been closed.
+        """Start a task that is blocked by failed dependencies, if their issues are now closed.
 
-        The tasks for those issues have failed, but closing an issue means that its work is no longer awaited.
+        Closing an issue signals that its work is no longer needed. The issues of all the task's dependencies
+        must be closed.
         """
         needed = self._store.task(blockage.question.task_id).depends_on
         origins = [origin_in(self._store.task(task_id).brief) for task_id in needed]
@@ -199,7 +201,7 @@ class IssueSource:
         del self._memory[number]
 
     def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:
-        """Return True if issue `number` may have been closed by the merge of its own task.
+        """Return True if issue `number` may have been closed by merging `task`'s branch.
 
         Closing an issue normally cancels its task. But a merge can close the issue before the store has
         recorded that merge, and then the task must be left to finish.

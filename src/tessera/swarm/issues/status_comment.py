@@ -68,9 +68,9 @@ def write(forge: Forge, number: int, report: Report) -> None:
 
 
 def final_landing(store: Tessera, task: UserTask) -> TaskView | None:
-    """Return the merge task that completed `task`, or None if there is none yet.
+    """Return the task that merged `task`'s branch, or None if the branch is not merged yet.
 
-    If subtasks did all the work, return the most recent of their merge tasks.
+    If subtasks did all the work, return the task that performed the last of their merges.
     """
     if task.status is not Status.UNCHANGED:
         return store.task(task.last.task_id) if task.status is Status.LANDED else None
@@ -133,7 +133,8 @@ def _awaited_by(store: Tessera, task_id: str) -> list[str]:
 def _subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
     """Yield the current state of each subtask of `task`.
 
-    If a subtask finished without a branch to merge, its own subtasks are yielded too.
+    A subtask that finished without a branch may have delegated its work, so its subtasks are included
+    recursively.
     """
     for member in landing_tasks.lineage_of(store, task):
         for subtask in filter(None, (resolution.resolve(store, child) for child in member.children)):

@@ -1,8 +1,8 @@
 """Create, find and cancel the tasks that belong to a repository's issues.
 
-An issue's task has the fixed id `NAME-issue-NUMBER`, which prevents duplicates. When the issue is closed or
-loses the `[forge.issues]` label, a note marks the task as ended. If the issue is later reopened or labelled
-again, it gets a new task whose id ends in `.2`, then `.3`, and so on.
+An issue's task has the fixed id `REPO-issue-NUMBER`, such as `shop-issue-7`, which prevents duplicates.
+Closing the issue or removing its trigger label ends that task for good. If the issue is later reopened or
+labelled again, it gets a new task: `shop-issue-7.2`, then `shop-issue-7.3`, and so on.
 """
 
 from __future__ import annotations

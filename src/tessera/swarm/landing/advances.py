@@ -1,7 +1,7 @@
 """Record each merge just before the merge queue moves ("advances") the target branch.
 
-After a crash, git history shows only that the work was merged. The saved record also shows that Tessera made
-the commit, and which check it passed.
+After a crash, git history cannot show who made a merge commit or which check command passed. The saved record
+supplies both facts.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ _KEY: Final = "advance"
 class Advance(Struct, frozen=True, omit_defaults=True):
     """A record that the merge queue is about to merge one agent's branch as `commit`.
 
-    The record is saved first, so the merge has only happened if the target branch contains `commit`.
+    The record is saved before the target branch moves, so it can describe a merge that never happened. To be
+    sure, check that the target branch contains `commit`.
     """
 
     base: str  # the commit to which the branch was added; equal to `commit` if that changed nothing
@@ -33,9 +34,10 @@ class Advance(Struct, frozen=True, omit_defaults=True):
 
 
 def save(context: Context, advance: Advance) -> None:
-    """Record that the target branch is about to move to `advance.commit`, for use after a crash.
+    """Record that the target branch is about to move to `advance.commit`.
 
-    The record is stored in the current merge task's checkpoint. Do nothing if the task's lease is lost.
+    The record is stored in the current merge task's checkpoint, so it survives a crash. Do nothing if the
+    task's lease is lost.
     """
     with suppress(StaleLease):
         checkpoint.save(context, _KEY, advance)

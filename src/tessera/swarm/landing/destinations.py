@@ -37,9 +37,9 @@ class Destination:
         self._say = say
 
     def base(self) -> Base:
-        """Return a snapshot of the target branch to merge onto.
+        """Return the target branch's current commit, on which the next merges are built.
 
-        The subclass for remotes raises `Blocked` if, for example, the remote is unreachable.
+        `RemoteDestination` overrides this, and raises `Blocked` if, for example, the remote is unreachable.
         """
         self._branch.recover()
         commit = self._repository.local_target()
@@ -91,8 +91,8 @@ class RemoteDestination(Destination):
     def base(self) -> Base:
         """Fetch the remote's target branch, and return the commit on which to build the next merges.
 
-        If the user has unpushed commits, they are combined with the remote's, unless pull requests are in
-        use.
+        With pull requests, this is the remote's tip. Otherwise it also includes the user's unpushed commits,
+        through a merge commit if the branches have diverged.
         """
         repository, target = self._repository, self._repository.target
         self._branch.recover()
@@ -110,9 +110,11 @@ class RemoteDestination(Destination):
         """Skip the base class's check for uncommitted changes, because a push cannot overwrite them."""
 
     def advance(self, base: Base, commit: str) -> bool:
-        """Push a checked commit. Return False if the remote has moved.
+        """Push `commit`, which has passed the check command, to the remote's target branch.
 
-        Raise `Failed` if the push is rejected, and `Blocked` if the remote is unreachable.
+        Return False if the target branch has changed since `base`, so the merge must be redone. Raise
+        `Failed` if the remote rejects the push for another reason, such as branch protection. Raise `Blocked`
+        if the remote is unreachable.
         """
         if base.commit != base.tip and self.base() != base:  # the user may have withdrawn an unpushed commit
             return False
@@ -130,7 +132,7 @@ class RemoteDestination(Destination):
                 raise Failed(
                     f"the push to {self._name} was rejected, so nothing has landed:\n{error}\n"
                     "If the branch is protected, land through pull requests: add [forge.pull_requests] to"
-                    ' swarm.toml. Or set into = "agents" under [landing] to land in another branch.'
+                    ' swarm.toml. Or choose another branch, such as `into = "agents"` under [landing].'
                     " Then run `tessera tasks requeue` to retry the failed merges."
                 ) from error
             if tip == base.tip:
@@ -200,7 +202,8 @@ class RemoteDestination(Destination):
                 if conflicts := worktree.merge(local):
                     raise Blocked(
                         Kind.CHECKOUT,
-                        f"your unpushed commits conflict with {self._name} in {', '.join(conflicts)}."
+                        f"your unpushed commits conflict with {self._name} in these files:"
+                        f" {', '.join(conflicts)}."
                         f" On {target}, run: git pull --rebase {self._remote.argument} {target}",
                     )
                 tree = worktree.git.text("write-tree")

@@ -186,7 +186,8 @@ class MergeQueue:
     def _merge(self, group: Sequence[Candidate], base: Base) -> _Batch:
         """Merge each branch in `group` onto `base` in turn, and return the resulting batch.
 
-        A branch that conflicts, is blocked or needs approval is left out of the batch.
+        A branch is left out if it conflicts, needs approval or would overwrite the user's local changes, for
+        example.
         """
         if len(self._merged) > MERGES_KEPT_MAX:
             self._merged.clear()
@@ -293,13 +294,12 @@ class MergeQueue:
         self._broken = _BrokenTarget(base.commit, failure, recheck_at_us, tried) if failure else None
 
     def _blame(self, candidate: Candidate, failure: CheckFailure, base: Base) -> None:
-        """Decide whether the branch or the target branch is to blame for a failed check.
+        """Handle a failed check, depending on whether the target branch also fails on its own.
 
-        If the target branch passes the check without `candidate`, return the branch to its agent. If both
-        fail, ask a person.
-
-        If both fail but with different errors, the agent first gets one more try, because its task may be to
-        fix the target branch.
+        - If the target branch passes, return the `candidate` branch to its agent.
+        - If it fails with the same error, ask a person.
+        - If it fails with a different error, the agent's task may be to fix the target branch. Give the agent
+          one more try before asking a person.
         """
         if self._broken is None:
             self._check_base(base, [candidate])
@@ -328,9 +328,10 @@ class MergeQueue:
     def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:
         """Report success for each merged branch, so that its pending call to `land` returns.
 
-        `landed` maps each branch to its commit on the target branch. Pass `before` only if those commits
-        directly follow one another. It is the commit that precedes the first, and is used to count each
-        branch's changed files.
+        Args:
+            landed: Each branch's commit on the target branch.
+            before: The target branch's tip before these merges, used to count each branch's changed files.
+                Omit it unless the commits in `landed` are consecutive.
         """
         self._destination.forget([candidate.work for candidate in landed])
         self._alone.difference_update(candidate.work.commit for candidate in landed)

@@ -44,7 +44,10 @@ class Candidate:
 
     @property
     def is_unchanged(self) -> bool:
-        """True if the task changed no files, so that it only has to be marked as done in its plan file."""
+        """True if the task changed no files.
+
+        There is then no branch to merge. The only step left is to mark the task as done in its plan file.
+        """
         return tasks.UNCHANGED in self.context.lease.brief
 
     @property
@@ -72,7 +75,8 @@ class Target(Protocol):
     def land(self, candidate: Candidate) -> Outcome:
         """Try to merge a branch, and return the outcome.
 
-        This is called from one thread per branch, and may raise `Blocked`.
+        This is called from one thread per branch. Raise `Blocked` if a person must fix something first, such
+        as an unreachable remote.
         """
 
 
@@ -104,9 +108,9 @@ class Pipeline:
         self._quiet = quiet
 
     def __call__(self, lease: Lease, context: Context) -> Any:
-        """Try to merge the leased task's branch, and return the result as the task's output.
+        """Try to merge the leased task's branch, and return the merge outcome as a dict.
 
-        If the merge has to wait, return `Release` to retry later, or `Park` to ask a person.
+        If the merge has to wait, return a `Release` object (retry later) or a `Park` object (ask a person).
         """
         candidate = _candidate(lease, context)
         again = tasks.sent_back_as(context.store, candidate.task)

@@ -46,11 +46,14 @@ class FetchWork:
 def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -> Outcome | None:
     """Require a person's approval if a merge adds unexpected commits or alters sandbox settings.
 
-    Unexpected commits appear if the work started on another branch, if the target branch was rewritten, or if
-    the work builds on a dependency whose own merge was cancelled. Call this before every merge attempt,
-    because these things can change while a branch waits.
+    A merge adds unexpected commits in these cases:
 
-    Return None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
+    - The agent started from another branch.
+    - The target branch's history was rewritten.
+    - The agent built on another task's work, and that work's merge was cancelled.
+
+    Call this before every merge attempt, because these things can change while a branch waits. Return None if
+    the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
     git, target, work = repository.clone.git, repository.target, candidate.work
     log = ("log", "--format=%h %s", "--max-count=5", *work.bases, f"^{base}", "--")
@@ -69,8 +72,8 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
 def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, merged: str) -> Outcome | None:
     """Require a person's approval if a merge changes a script or config file that git uses.
 
-    This applies only when the sandbox is on. Git runs outside the sandbox, so an agent could escape by
-    editing a filter script, for example.
+    This applies only when the sandbox is on. An agent could otherwise escape by editing a filter script, for
+    example: after the merge, git would run that script outside the sandbox.
 
     Return None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
     """
@@ -103,8 +106,8 @@ def _ask(candidate: Candidate, question: str) -> Outcome | None:
 def _changed_settings(repository: Repository, base: str, commit: str) -> list[str]:
     """Return the files that control sandbox access and would change if `commit` were merged.
 
-    These are any `swarm.toml`, and `.worktreeinclude`, which selects the files to copy into worktrees.
-    Symlinks to these settings are followed in the user's checkout.
+    These are any `swarm.toml`, and `.worktreeinclude`, which selects the files to copy into worktrees. If
+    either is a symlink in the user's checkout, the file that it points to counts too.
     """
     git, root = repository.clone.git, repository.root
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)

@@ -1,8 +1,8 @@
 """Create and look up the merge tasks and follow-up tasks that belong to a user's task.
 
-The branch of task `ID` is merged by a task `land:ID`, so an interrupted merge is retried like any other task.
-If the branch cannot be merged, an agent gets a follow-up task `againN:ID` to fix it. Both ids are derived
-from `ID`, so enqueueing again after a crash creates no duplicate.
+The branch of task `ID` is merged by a separate task, `land:ID`. The queue retries that task if the merge is
+interrupted. If the branch needs fixes, an agent gets a follow-up task: `again1:ID`, then `again2:ID`, and so
+on. These ids are deterministic, so enqueueing again after a crash creates no duplicate.
 """
 
 from __future__ import annotations
@@ -50,8 +50,8 @@ def define_queue_for(store: Tessera, queue: str) -> str:
 def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks: Sequence[str]) -> None:
     """Enqueue a merge task, which runs once the agent's task `task_id` has finished.
 
-    Call this before submitting the agent's result, so that a crash cannot leave the branch unmerged. If the
-    branch later needs a fix, the follow-up task takes the exclusive locks in `locks`.
+    Call this before submitting the agent's result, so that a crash cannot leave the branch unmerged. `locks`
+    names the exclusive locks that an agent must hold if the branch is returned to it for fixes.
     """
     store.enqueue(
         queue=queue_for(queue),
@@ -64,10 +64,10 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
 
 
 def enqueue_tick(store: Tessera, queue: str, task_id: str, title: str, base: str) -> None:
-    """Enqueue a commit that marks `task_id` as done in the Markdown plan that it came from.
+    """Enqueue a task that marks `task_id` as done in the Markdown plan that it came from.
 
-    Use this if the task finished without changing anything since the commit `base`, and so has no branch to
-    merge.
+    Use this if `task_id` changed no files, and so has no branch to merge. `base` is the commit from which its
+    agent started.
     """
     store.enqueue(
         queue=queue_for(queue),
@@ -97,7 +97,8 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
 def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
     """Return the follow-up task that was enqueued to fix `task`'s branch, or None if there is none.
 
-    If the retention policy has deleted that task, return the next follow-up task that is still stored.
+    A branch can need several rounds of fixes, each with its own task. Rounds that the retention policy has
+    deleted are skipped.
     """
     returned = split_brief(task.brief)[1]
     times = returned.times if returned else 0
@@ -130,8 +131,8 @@ def attempts_of(task: TaskView) -> list[str]:
 def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
     """Return `task` and the earlier tasks that worked on the same change.
 
-    These are the user's original task, each task created to fix its branch, and their requeues. Tasks that
-    are no longer stored are skipped.
+    These are the user's original task, each task created to fix its branch, and any retries of those tasks.
+    Tasks that are no longer stored are skipped.
     """
     found = {}
     for task_id in attempts_of(task):
@@ -165,10 +166,12 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
 
 
 def _landing_state(store: Tessera, task: TaskView) -> str:
-    """Return the merge status of `task`'s branch: "landed", or a task state such as "ready" or "dead".
+    """Return the merge status of `task`'s branch.
 
-    The task state is that of the merge task or, while an agent is fixing the branch, of the follow-up task. A
-    rejected review counts as "cancelled".
+    Returns:
+        - "landed" if the branch was merged.
+        - "cancelled" if a reviewer rejected it.
+        - Otherwise the state, such as "ready" or "dead", of the task that is to merge or fix it.
     """
     landing = store.task(landing_id(task.task_id), follow=True)
     if landing.state != "done":

@@ -47,18 +47,23 @@ class Ticks:
         return candidate not in self._given_up and self._ticked_tree(tip, candidate) is not None
 
     def give_up(self, candidate: Candidate) -> None:
-        """Stop trying to mark `candidate` as done in its Markdown plan, and warn the user.
+        """Stop trying to mark a branch's task as done in its Markdown plan, and warn the user.
 
-        Call this if ticking the plan's checkbox makes the user's check command fail.
+        Call this if the edit to the plan file makes the project's tests or linters fail.
         """
         self._given_up.add(candidate)
         self._warn(candidate, "the check fails")
 
     def add(self, before: str, after: str, candidate: Candidate) -> str:
-        """Amend the merge commit `after` to mark `candidate` as done in its Markdown plan.
+        """Amend a merge commit so that it also marks the merged task as done in its Markdown plan.
 
-        Return the new commit, or `after` if there is nothing to tick. `before` is the commit before the
-        merge. If the merge added no commit (`before == after`), a new commit is created instead of amending.
+        Args:
+            before: The branch tip before the merge.
+            after: The merge commit. If it equals `before`, a new commit is added instead of amending.
+            candidate: The merged branch and its task.
+
+        Returns:
+            The new commit, or `after` if the plan needs no edit.
         """
         tree = self._ticked_tree(after, candidate)
         if tree is None:
@@ -76,8 +81,8 @@ class Ticks:
     def update_file(self, landed: str, candidate: Candidate) -> None:
         """Tick the task's checkbox by editing the plan file in the user's checkout.
 
-        This is the fallback for a plan that is untracked or has uncommitted changes. Any other plan was
-        already ticked in the merge commit `landed`, and is left alone.
+        This happens only if the plan is untracked or has uncommitted changes. Otherwise the merge commit
+        `landed` already contains the tick.
         """
         if (source := self._source(candidate)) is None:
             return
@@ -91,9 +96,10 @@ class Ticks:
             self._warn(candidate, error)
 
     def _ticked_tree(self, commit: str, candidate: Candidate) -> str | None:
-        """Return the id of `commit`'s git tree, edited to mark `candidate` as done in its Markdown plan.
+        """Return the id of a copy of `commit`'s tree in which the merged task is marked as done.
 
-        Return None if there is nothing to tick, or if the user's plan file has uncommitted changes.
+        The mark is a checkbox in the Markdown plan that the task came from. Return None if the plan needs no
+        edit, or if the user's plan file has uncommitted changes.
         """
         if (source := self._source(candidate)) is None:
             return None
@@ -157,9 +163,10 @@ class Ticks:
 
 
 def _is_task(candidate: Candidate, task_id: str) -> bool:
-    """Return True if the task `task_id` exists, or if the store cannot be queried.
+    """Return True if the task `task_id` exists.
 
-    `candidate` only provides the connection to the store.
+    If the store cannot be queried, assume that the task exists, so that its checkbox is not ticked by
+    mistake. `candidate` only provides the connection to the store.
     """
     try:
         candidate.context.store.task(task_id)

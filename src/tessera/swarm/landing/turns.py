@@ -45,8 +45,8 @@ class Turns:
     async def may_claim(self) -> float:
         """Return 0 if the worker may claim a merge task now, or else the seconds to wait.
 
-        Claims are limited to one per poll interval, except right after a successful claim. No claim is
-        allowed while another merge worker is active.
+        The worker may try once per poll interval, and again immediately after it gets a task. It must wait
+        while another merge worker is active.
         """
         try:
             async with asyncio.timeout(2 * POLL_SECONDS), self._polling:

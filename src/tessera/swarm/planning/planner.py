@@ -60,7 +60,7 @@ class Planner:
         except asyncio.CancelledError:
             return None
         except OverBudget as error:
-            raise InvalidRequest(f"{error}. To allow more, pass --task-usd or --task-tokens") from error
+            raise InvalidRequest(f"{error}. To raise the budget, pass --task-usd or --task-tokens") from error
         except (AgentError, SetupFailed) as error:
             raise InvalidRequest(str(error)) from error
 

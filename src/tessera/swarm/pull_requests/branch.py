@@ -163,8 +163,9 @@ class Branches:
     def has_all_of(self, tip: str, commit: str, known: str | None) -> bool:
         """Return True if the target branch's `tip` already contains every change in `commit`.
 
-        Call this after the pull request has been merged. `known` is one of its commits. Passing it avoids
-        false conflicts if the pull request was squashed or rebased.
+        Call this after the pull request has been merged. The test is a trial merge of `commit` into `tip`.
+        `known` is the pull request's head from before `commit` was made. It serves as the merge base if the
+        pull request was squashed or rebased.
         """
         with self._checker.worktree(tip) as worktree:
             merged = self._merge(worktree, self._replacing(tip, known, commit), commit)
@@ -203,8 +204,8 @@ class Branches:
     def clean_up(self, candidate: Candidate, branch: str, head: str, sources: Collection[str]) -> None:
         """Delete a finished pull request's remote branch, provided that it is still at `head`.
 
-        `sources` lists the agents' commits that went into the pull request. Their local task branches are
-        deleted too, as are the remote refs that shared them between machines.
+        Also delete the local task branches and temporary remote refs that hold `sources`, the agents' commits
+        that went into the pull request.
         """
         self._remote.delete_branch(branch, head)
         self._remote.delete_work(sources)
@@ -226,11 +227,11 @@ class Branches:
         return failure
 
     def _replacing(self, commit: str, known: str | None, work: str) -> str:
-        """Prepare `commit` so that merging `work` into it gives no false conflicts after a squash.
+        """Return a stand-in for `commit` into which `work` merges without false conflicts.
 
-        `work` builds on the commit `known`. If `known` was squashed or rebased into `commit`, git no longer
-        sees it as a common ancestor. In that case, return a temporary commit that has both as parents.
-        Otherwise return `commit`.
+        `work` builds on `known`, whose changes are already in `commit`. After a squash or rebase, git cannot
+        see that. The stand-in has the files of `commit`, with `known` as an extra parent. If no stand-in is
+        needed, return `commit` itself.
         """
         if known is None or self._git.is_ancestor(known, commit) or not self._git.is_ancestor(known, work):
             return commit

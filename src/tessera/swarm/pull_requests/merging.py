@@ -33,7 +33,8 @@ class Merger:
     def merge(self, visit: Visit, pull_request: PullRequest, if_refused: Awaited) -> Outcome | str | None:
         """Merge `pull_request` on the forge, after running the check command on a local trial merge.
 
-        If the forge refuses the merge, the task's status says that it is waiting for `if_refused`.
+        `if_refused` is the status to show if the forge refuses the merge. For example, `Awaited.REVIEW` shows
+        "waiting for review".
 
         Returns:
             None on success. If the check fails, its error text. If a retry is needed, an `Outcome`.
@@ -82,9 +83,10 @@ def _retry_at_us(visit: Visit) -> int:
 
 
 def _strategy(visit: Visit, head: str, tip: str) -> Strategy:
-    """Return the configured merge strategy, or "squash" if rebasing would lose information.
+    """Return the strategy with which to merge the pull request, normally the configured one.
 
-    Rebasing drops a branch's merge commits, along with their conflict resolutions.
+    "rebase" is replaced by "squash" if the branch has merge commits, because rebasing would drop their
+    conflict resolutions.
     """
     repository = visit.services.repository
     strategy = repository.landing.strategy or "merge"
@@ -103,7 +105,9 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
     assert repository.remote is not None
     if pull_request.into != repository.target:
         return Refused(
-            work.branch, f"a person has merged {url} into {pull_request.into} instead of {repository.target}"
+            work.branch,
+            f"a person has merged {url} into {pull_request.into} instead of {repository.target}."
+            f" If {repository.target} needs these changes, merge them by hand",
         )
     tip = visit.branches.tip()
     merged = pull_request.merge_commit or provenance.landed_as(git, head, tip, *work.bases)

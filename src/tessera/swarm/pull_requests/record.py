@@ -12,9 +12,9 @@ BRANCH_PREFIX: Final = "tessera-pr/"
 class Record(Struct, frozen=True, omit_defaults=True):
     """A task's pull request, and the feedback on it that has already been handled.
 
-    When the pull request needs changes, the agent gets a new task whose input holds both the feedback and
-    this record, with that feedback listed in `handled`. A crash therefore cannot lose feedback or deliver it
-    twice.
+    When the pull request needs changes, the agent gets a new task whose input holds the feedback and this
+    record. Delivering the feedback and marking it as handled are thus one atomic write, so a crash cannot
+    lose feedback or deliver it twice.
     """
 
     branch: str

@@ -48,10 +48,10 @@ class Round:
         )
 
     def decide(self, problems: Mapping[str, str]) -> Outcome | None:
-        """Respond to new review comments and `problems`: have the agent fix them, ask a person, or wait.
+        """Decide what to do about the pull request's review comments and other `problems`.
 
-        `problems` maps each kind of problem, such as a CI failure, to its details. Return None if there is
-        nothing to respond to.
+        `problems` maps each kind of problem, such as a CI failure, to its details. Return the next step: have
+        the agent make fixes, ask a person, or wait. Return None if nothing needs a response.
         """
         visit, state, asked = self._visit, self._state, self._question
         keys = {f"{kind}:{self._head[:12]}" for kind in problems}

@@ -179,15 +179,17 @@ def _ended(visit: Visit, pull_request: PullRequest | None) -> Outcome | None:
     if pull_request is not None and pull_request.state == "merged":
         return merging.conclude(visit, pull_request)
     if pull_request is not None and pull_request.state == "closed":
-        return Refused(visit.candidate.work.branch, f"a person has closed {pull_request.url} unmerged")
+        return Refused(
+            visit.candidate.work.branch, f"a person has closed {pull_request.url} without merging it"
+        )
     return None
 
 
 def _find(visit: Visit) -> PullRequest | None:
     """Return the task's pull request, or None if it has none yet.
 
-    Cancelling a task closes its pull request. If the task has since been retried, the pull request is
-    reopened.
+    As a side effect, reopen the pull request if Tessera closed it for a cancelled task that has since been
+    retried.
     """
     forge, record, lease = visit.forge, visit.state.record, visit.context.lease
     if record.number is not None:
@@ -209,9 +211,10 @@ def _find(visit: Visit) -> PullRequest | None:
 
 
 def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
-    """Find Tessera's unhandled "task was cancelled" comments. Return their ids in the form "c123".
+    """Return ids, such as "c123", of the comments that Tessera posted on cancelling the task.
 
-    Such a comment shows that Tessera, not a person, closed the pull request.
+    These comments show that Tessera, not a person, closed the pull request. A comment is skipped if the pull
+    request was already reopened because of it.
     """
     keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
     return [key for key in keys if key not in visit.handled]

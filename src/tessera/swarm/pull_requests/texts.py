@@ -33,7 +33,8 @@ def without_actions(text: str) -> str:
 def inert(text: str) -> str:
     """Sanitize `text` for posting on a forge.
 
-    Known secrets are redacted. Phrases that close issues, @-mentions and hidden HTML comments are disabled.
+    Known secrets are redacted. The result cannot mention users, hide text in HTML comments or close issues
+    with a phrase such as "Fixes #1".
     """
     text = recording.current().redact(text)
     return _MENTION.sub(rf"\1{_JOINER}", without_actions(text)).replace("<!--", f"<{_JOINER}!--")

@@ -82,10 +82,10 @@ class Visit:
         ]
 
     def record_for_agent(self, *delivered: str) -> Record:
-        """Return the pull request details to pass to the agent that will fix the pull request.
+        """Push the pull request's head to a temporary ref, and return a `Record` for the agent.
 
-        `delivered` identifies the comments and failures that the agent is given, which are marked as handled.
-        The pull request's latest commit is also pushed to a temporary ref, so that the agent can fetch it.
+        The agent fetches that ref to make its fixes. `delivered` holds the ids of the comments and failures
+        to fix. The returned record lists them as handled.
         """
         record = self.state.record
         if record.head is not None:
@@ -107,9 +107,10 @@ class Visit:
             self.state.head_at, self.state.failed_at = self.now_us, 0
 
     def check(self, commit: str, tip: str) -> str | None:
-        """Run the local check on `commit`. Return a description of the failure, or None if it passes.
+        """Run the `[landing]` check command on `commit`, on this machine rather than in CI.
 
-        The check is skipped if the commit has the same tree as the most recent commit that passed.
+        Return a description of the failure, or None if the check passes. The check is skipped if `commit` has
+        the same tree as the most recent commit that passed.
         """
         command, tree = self.services.repository.landing.check, self.branches.tree(commit)
         if not command or (self.state.checked and self.state.checked.tree == tree):

@@ -1,7 +1,7 @@
-"""Watch open pull requests, and resume the task that merges each one when something changes.
+"""Watch open pull requests for changes.
 
-A waiting task also reruns by itself after a delay, so a missed change only costs time. If a task is
-cancelled, its pull request is closed.
+Each pull request has a merge task, which sleeps between runs. A change wakes that task early, so a missed
+change only causes a delay. If a task is cancelled, its pull request is closed.
 """
 
 from __future__ import annotations
@@ -62,8 +62,8 @@ class Watcher:
     def poll(self) -> None:
         """Poll the open pull requests once.
 
-        Resume the waiting task of each pull request that has changed, and close the pull requests of
-        cancelled tasks. May raise `ForgeError` and the store's errors.
+        If a pull request has changed, wake the task that is waiting to merge it. If its task was cancelled,
+        close the pull request. May raise `ForgeError` and the store's errors.
         """
         ready = [task for queue in self._landings for task in tasks_in(self._store, queue, "ready")]
         self._watched = {task.task_id: self._watch(task) for task in ready if task.not_before}
@@ -113,8 +113,9 @@ class Watcher:
     def _has_activity(self, watched: _Watched, saved: State, pull_request: PullRequest) -> bool:
         """Return True if the pull request's commits, CI, comments or reviews differ from `saved`.
 
-        The details are re-read periodically even if `updated_at` is unchanged, because that field ignores CI
-        and has only one-second resolution.
+        To save requests, this may return False without asking the forge if `updated_at` is unchanged. That
+        shortcut is allowed only for a limited time, because `updated_at` ignores CI and has one-second
+        resolution.
         """
         if pull_request.head != saved.record.head:
             return True

@@ -112,7 +112,7 @@ class AcpAgent:
 
     def _require_budget(self) -> None:
         if self._budget.question({}, Used().plus(self._usage.run)) is not None:
-            raise OverBudget("the budget for one task is spent")
+            raise OverBudget("the agent has used up its budget")
 
     async def _decide(self, request: Request) -> str:
         if await asyncio.to_thread(self._rules.allow, request, str(self._worktree.path)):

@@ -17,9 +17,10 @@ WITHDRAWN: Final = "Tessera (landed with another task)"  # the author of an answ
 
 
 def withdraw_reviews(landed: Candidate) -> None:
-    """Close the pending reviews of other tasks whose commits were included in the branch `landed`.
+    """Close the pending reviews that a merge has made pointless.
 
-    Those tasks would otherwise keep waiting for a verdict on code that is already merged.
+    `landed` is the branch that was just merged. It can include commits from other tasks, which would
+    otherwise keep waiting for a verdict on code that is already merged.
     """
     store = landed.context.store
     with suppress(TesseraError):  # this key may not answer, so they end after a person's verdict

@@ -28,8 +28,8 @@ def review_stage(
 ) -> Stage:
     """Return the pre-merge step that enforces the `[review]` section of `swarm.toml`.
 
-    A review that has already begun is enforced even if this worker has no such section. Workers can have
-    different settings, and none may merge a commit that a person has rejected.
+    A review that has already begun is enforced even if this worker has no such section. Otherwise a worker
+    with different settings could merge a commit that a person has rejected.
     """
     loaded: list[Stage] = []
     loading = threading.Lock()

@@ -90,9 +90,10 @@ def merged(
 
 
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:
-    """Return this task's own commits from earlier review rounds.
+    """Return the commits that earlier review rounds produced for `candidate`'s task.
 
-    If the task has a pull request, its head commit from each round is included.
+    These are the agent's commit from each round and, if there is a pull request, that pull request's head at
+    the time.
     """
     commits = set[str | None]()
     for task in tasks.lineage_of(candidate.context.store, candidate.task):
@@ -104,8 +105,9 @@ def _earlier_rounds(candidate: Candidate) -> set[str | None]:
 def _authors(candidate: Candidate, *, has_others: bool) -> tuple[str, ...]:
     """Return the ids of the tasks whose work is in `candidate`'s branch.
 
-    The task that the user enqueued comes first. Set `has_others` if the branch contains unmerged commits from
-    other tasks, to list its subtasks and dependencies too.
+    The task that the user enqueued comes first, followed by the tasks that fixed the branch. With
+    `has_others`, the subtasks and dependencies of all these tasks are added. Set it if the branch contains
+    other tasks' unmerged commits.
     """
     lineage = tasks.lineage_of(candidate.context.store, candidate.task)
     others = [task_id for task in lineage if has_others for task_id in (*task.children, *task.depends_on)]

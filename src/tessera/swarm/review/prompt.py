@@ -58,7 +58,8 @@ def first(
     """Return the prompt that starts a review.
 
     Args:
-        review_id: A random id that the reviewer must quote in its verdict, to prevent forgery.
+        review_id: A random id that the reviewer must quote in its verdict. The branch's author cannot know
+            the id, and so cannot plant a fake verdict in the diff.
         review: The commit to review.
         diff: Its complete changes.
         preamble: Extra instructions from `prompt` under `[review]`.

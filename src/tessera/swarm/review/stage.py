@@ -1,8 +1,8 @@
 """The review stage: first the reviewer agent decides, then a person.
 
-The diff, the agent's verdict and the approvers are saved in the merge task's checkpoint. A person gives a
-verdict by answering a question on that task. Each new commit gets a new merge task, so no approval carries
-over.
+Each commit is merged by its own task, which also stores the review: the diff, the agent's verdict and the
+approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
+approval carries over.
 
 Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
 """
@@ -71,10 +71,10 @@ class ReviewStage:
         self._reviewer = Reviewer(block, spec, store, workspaces, say, runtime) if block else None
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
-        """Get `candidate` reviewed. Return None if it is approved or already merged.
+        """Get the branch `candidate` reviewed. Return None if it is approved or already merged.
 
-        Otherwise return the outcome that stops the merge, such as `NeedsChanges` or `NeedsApproval`. May
-        raise `Blocked`.
+        Otherwise return the outcome that stops the merge, such as `NeedsChanges` or `NeedsApproval`. Raise
+        `Blocked` if the review cannot run, for example because the reviewer agent does not start.
         """
         review, work = _saved(candidate), candidate.work
         onto = self._target()
