@@ -28,11 +28,10 @@ class Provider(NamedTuple):
 class Directory(NamedTuple):
     """A directory in which an agent program keeps the user's files, such as `~/.claude`.
 
-    If the environment variable named by `variable` is set, the path is its value joined with `subdirectory`.
-    Otherwise the path is `default`, relative to the home directory.
+    The path is `~/<default>`, or `$<variable>/<subdirectory>` if that environment variable is set.
 
-    A sandboxed agent gets a private version of the directory, without the user's conversations. That version
-    holds only the files that the other fields list, such as settings and login tokens.
+    A sandboxed agent gets a private version of the directory, with the user's settings and login tokens but
+    without their conversations.
     """
 
     default: str

@@ -29,8 +29,7 @@ _ids = itertools.count(1)
 class Agent:
     """A fake coding agent for the demo, which makes the edits listed in `script.toml`.
 
-    Each instance serves one Agent Client Protocol session. It keeps no state between prompts, because the
-    prompt and the worktree show what is left to do.
+    Each instance serves one Agent Client Protocol session, and keeps no state between prompts.
     """
 
     def __init__(self, tools: list[str], pause_seconds: float) -> None:

@@ -1,5 +1,7 @@
-"""Search stored data: JSON records, files (objects), saved procedures and past failures.
+"""Search stored data: JSON records, files, saved procedures and past failures.
 
-The code calls a record or object a *noun*. A *reflex* is a saved procedure: a record with a `trigger`, such
-as "the build runs out of disk", and the `step` to take in that situation.
+Two terms appear in this package's names:
+
+- *noun*: any stored record or file.
+- *reflex*: a saved procedure, such as what to do when the build runs out of disk space.
 """

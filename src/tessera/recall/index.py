@@ -43,8 +43,8 @@ def index_record(tx: Transaction, row: RecordRow, brief: str = "", together: int
     Args:
         tx: The transaction.
         row: The record.
-        brief: If the record describes a failed task, an excerpt of that task's input to index with it.
-        together: How many records are being written at once. They share one size limit for indexed text.
+        brief: Extra text for a tombstone (the record of a dead task): the start of that task's input.
+        together: The number of records in this write. In a larger batch, less of each record is indexed.
     """
     share = plain_text.share_of(together)
     _index_value(tx, row.store, row.key, row.version, row.value.encode(), brief, share)
@@ -118,11 +118,9 @@ def catch_up(tx: Transaction, runtime: Runtime) -> int:
 
 
 def _prepare_record(tx: Transaction, pending: UnindexedRow) -> Callable[[], None]:
-    """Read a JSON record that is missing from the search index, and return a function that adds it.
-
-    The record is read as raw bytes, because its stored JSON may be damaged.
-    """
+    """Read a JSON record that is missing from the search index, and return a function that adds it."""
     params = dict(store=pending.place, key=pending.key, version=pending.version)
+    # Read bytes rather than text, so that a damaged record cannot make the read fail.
     row: SliceRow = tx.one("record_slice", **params, first=0, length=RECORD_BYTES_MAX)
     brief = brief_beginning(tx, pending.key) if pending.place == TOMBSTONES else ""
     return partial(_index_value, tx, pending.place, pending.key, pending.version, row.bytes, brief)
@@ -179,10 +177,10 @@ def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: st
 def reflex_index_statements(
     store: str, key: str, warns: int, text: str
 ) -> list[tuple[str, dict[str, object]]]:
-    """Return `(SQL statement name, parameters)` pairs that add `text` to the advice search index.
+    """Return the SQL writes that make a saved procedure or a failed task searchable by `text`.
 
-    Agents search this index for advice before they start work. `warns` is 0 for saved instructions, and 1 for
-    a warning about a failed task.
+    Each write is a `(statement name, parameters)` pair. `warns` is 1 for a failed task, which searches show
+    as a warning, and 0 for a procedure.
     """
     params: dict[str, object] = dict(store=store, key=key, warns=warns)
     return [
@@ -197,9 +195,10 @@ def _index_noun(tx: Transaction, noun: NounRow) -> None:
 
 
 def _index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str | None) -> None:
-    """Make saved instructions (`warns=0`) or a failed task (`warns=1`) searchable by `text`.
+    """Make a reflex (a saved procedure) or a failed task searchable by `text`.
 
-    If `text` is None, the entry is indexed with an empty string.
+    Both kinds share one index. `warns` is 1 for a failed task, which searches show as a warning, and 0 for a
+    reflex.
     """
     params = dict(store=store, key=key, warns=warns)
     tx.write("add_reflex", **params, text=text or "")

@@ -126,9 +126,10 @@ class MatchReflex(Model, frozen=True):
 
 
 class ReflexMatch(Answer, frozen=True):
-    """Saved instructions (a "reflex") for a situation that resembles the query.
+    """A search result for a reflex: a saved procedure that says what to do in some situation.
 
-    `step` holds the instructions. `exact` is true if the query equals the saved description of the situation.
+    `step` is the procedure itself. `exact` is true if the query equals the saved description of the
+    situation.
     """
 
     key: str
@@ -147,9 +148,9 @@ class DeadEnd(Answer, frozen=True):
 
 
 class Recalled(Answer, frozen=True):
-    """The results of a search for advice about a planned task, best match first.
+    """The saved procedures and past failures that resemble a search query, best match first.
 
-    `matches` lists instructions that users or agents saved for similar situations. `warnings` lists similar
+    `matches` lists procedures that users or agents saved for similar situations. `warnings` lists similar
     tasks that failed permanently.
     """
 

@@ -168,9 +168,9 @@ def _lines_of(value: Any) -> Iterator[str]:
 
 
 def share_of(nouns: int) -> int:
-    """Return the most bytes of text to index per document, in a batch of `nouns` documents.
+    """Return how many bytes of each document's text to index, when several are written at once.
 
-    A batch has a fixed budget, so each document of a larger batch gets less.
+    `nouns` is the number of documents. They share a fixed total.
     """
     return min(NOUN_TEXT_BYTES_MAX, BATCH_TEXT_BYTES_MAX // nouns)
 

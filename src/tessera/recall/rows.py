@@ -6,10 +6,10 @@ from tessera.core.rows import Row
 
 
 class NounRow(Row, frozen=True):
-    """The search index's entry for a stored JSON record or file: its title and extracted text.
+    """A row of the search index: the title and text of one stored file or JSON record.
 
-    `place` names the collection that holds the item: a bucket of files if `in_bucket` is 1, or a store of
-    records if it is 0.
+    For a file, `in_bucket` is 1 and `place` is the name of its bucket. For a record, `in_bucket` is 0 and
+    `place` is the name of its collection.
     """
 
     in_bucket: int
@@ -29,10 +29,11 @@ class FoundNoun(NounRow, frozen=True):
 
 
 class ReflexRow(Row, frozen=True):
-    """An entry in the advice search index: saved instructions, or a warning about a failed task.
+    """A search hit on a reflex (a saved procedure) or on a failed task.
 
-    `key` is the key of the instructions, or the task's id. `text` is the normalized text to compare with
-    queries.
+    Attributes:
+        key: The key under which the reflex is stored, or the id of the failed task.
+        text: The normalized text that queries are compared with.
     """
 
     key: str

@@ -1,9 +1,6 @@
-"""Read-only operations that search and read stored JSON records and files.
+"""Operations that search and read stored JSON records, files and saved procedures.
 
-Every write also updates the search index, so results always reflect the latest commit.
-
-`match_reflex` searches saved procedures ("reflexes"). Each is a record with a `trigger` that describes a
-situation, and the `step` to take in that situation.
+Data is indexed in the transaction that stores it, so search results are always up to date.
 """
 
 from __future__ import annotations
@@ -111,9 +108,9 @@ def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) ->
 
 
 def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNoun) -> NounText:
-    """Read a byte range of a stored JSON record or file as text.
+    """Read part of a noun (a stored JSON record or file) as text.
 
-    A file is verified against its hash first. Content that is not UTF-8 is rejected and must be read with
+    A file is verified against its hash first. The content must be UTF-8. To read a binary file, use
     `get_object`.
     """
     grants.require_store_scope(caller)
@@ -145,11 +142,10 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
 
 
 def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: MatchReflex) -> Recalled:
-    """Find advice for planned work: saved instructions ("reflexes") and similar tasks that failed.
+    """Search for reflexes (saved procedures) and failed tasks that resemble `request.query`.
 
-    The query is compared with each reflex's `trigger`, which describes when the instructions apply. It is
-    also compared with the kind, input and error of each dead task. A dead task is omitted if it was requeued
-    and then succeeded.
+    A reflex is matched on its `trigger`, which describes when to use it. A dead task is matched on its kind,
+    input and error. A dead task is omitted if it was requeued and then succeeded.
     """
     grants.require_store_scope(caller)
     query, terms = index_words.folded(request.query), index_words.loosened(index_words.phrases(request.query))
@@ -230,7 +226,7 @@ def _candidates(
         by_words: The name of the SQL statement that searches by whole words.
         found: The query's words that occur in the index.
         by_parts: The name of the SQL statement that searches by trigrams.
-        misspelt: The trigrams of the query's words that are not in the index, to catch typos.
+        misspelt: The query's remaining words, which may be typos, split into trigrams.
     """
     rows: list[ReflexRow] = []
     if found:
@@ -258,9 +254,9 @@ def _match(tx: Transaction, key: str, score: float) -> ReflexMatch | None:
 
 
 def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
-    """Build a search result that warns about the permanently failed task whose id is `key`.
+    """Return the kind and last error of the dead task with id `key`, as a search result.
 
-    Returns None if the record of the failure is missing or damaged, or if the task was requeued and has
+    Return None if the record of the failure is missing or damaged, or if the task was requeued and has
     succeeded.
     """
     value = _value(tx, TOMBSTONES, key)

@@ -1,7 +1,7 @@
-"""Score how similar a query is to a reflex (a saved procedure) or a dead task, using rapidfuzz.
+"""Score how similar a search query is to a stored text, using rapidfuzz.
 
-The score is the mean of the token-set and token-sort ratios. The first alone would make one shared word a
-perfect match, and the second alone penalizes short queries against long texts.
+The score is the mean of two ratios. The token-set ratio alone would make one shared word a perfect match. The
+token-sort ratio alone would penalize short queries against long texts.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def _score(query: str, line: str) -> float:
 
 
 def _tokenize(text: str) -> str:
-    """Split normalized text into words, so that punctuation and word order barely affect the score.
+    """Return `text` as space-separated words without punctuation, for fuzzy matching.
 
     Text in a language written without spaces is split into overlapping character pairs instead.
     """

@@ -72,13 +72,13 @@ def _best_line(lines: Sequence[str], terms: Sequence[Phrase]) -> tuple[int, int]
 
 
 def _share(text: str, in_one_line: int, terms: Sequence[Phrase]) -> float:
-    """Return the fraction of the search `terms` that occur in `text`.
+    """Return the fraction of the search `terms` that occur in `text`, counting at least one.
 
-    `in_one_line` is how many terms the caller already found in a single line. If that is all of them, `text`
-    is not scanned. At least one term is always counted, because `text` is a search hit.
+    `in_one_line` is the number of terms already known to occur. It saves a scan if all of them do.
     """
     if in_one_line < len(terms):
         normalized = folded(text)
+        # `text` is a search hit, so the index has matched at least one term.
         in_one_line = max(1, sum(phrase.within(normalized) for phrase in terms))
     return in_one_line / len(terms)
 

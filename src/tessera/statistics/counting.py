@@ -53,12 +53,11 @@ EVENT_MASK: Final = sum(
 class Counting:
     """Accumulates statistics per minute, queue, worker and model from one batch of events.
 
-    Waiting times and run times can span batches, so each task's start time is tracked too.
-
     Attributes:
         tallies: The totals so far.
-        marks: Maps a task id to the start time of its current wait or run, or to None if that has ended.
-        stored: The ids of the tasks whose start time was saved by an earlier batch.
+        marks: The time at which each task started waiting or running, by task id. None means that the task is
+            doing neither.
+        stored: The ids of the tasks that already have such a time in the database.
     """
 
     def __init__(self, minutes_from: int = 0) -> None:
@@ -117,7 +116,7 @@ class Counting:
     def add_job(self, job: UncountedJob) -> int:
         """Add an LLM call's cost and tokens to the totals, and return its number of tokens.
 
-        If an earlier report on the same call was already counted, its values are subtracted first.
+        A call is counted again when its record changes. The new values then replace the old ones.
         """
         minute, worker = job.created_at // _MINUTE_US * 60, job.worker or UNKNOWN
         if job.counted_queue is not None:

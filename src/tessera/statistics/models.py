@@ -46,12 +46,14 @@ class StatisticsUpdated(Answer, frozen=True):
 
 
 class Totals(Answer, frozen=True):
-    """The totals of a series over the whole period. Durations are in seconds, and null without samples.
+    """Task and LLM totals for the whole requested period.
 
     `done` counts tasks that succeeded. `failed` counts failed attempts, and `expired` counts the failed
     attempts whose lease expired. `dead` counts tasks that were dead-lettered. `failure_rate` is `failed /
     (done + failed)`. `last_seen_at` is the last time in the period that a task was claimed, an attempt ended
     or an LLM call began.
+
+    Durations are in seconds. They are null if there was nothing to measure.
     """
 
     done: int
@@ -92,11 +94,13 @@ class Series(Answer, frozen=True):
 
 
 class Statistics(Answer, frozen=True):
-    """Statistics over a period. `starts` has the start time of each bucket.
+    """Statistics for a period, divided into time buckets that begin at the times in `starts`.
 
     `total` covers everything that the request selects. `series` has one entry per queue, worker or model, or
-    only the total if the request did not set `by`. `omitted` is the number of series cut off by the request's
-    `limit`. `others` is their sum, or null if there are none.
+    only the total if the request did not set `by`.
+
+    If there are more entries than the request's `limit`, the rest are added up in `others`, and `omitted` is
+    their number. Otherwise `others` is null.
 
     `complete` is false while Tessera is still computing statistics from past events. `progress` is the
     fraction of that work that is done.

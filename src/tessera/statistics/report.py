@@ -44,7 +44,7 @@ def statistics(tx: Transaction, runtime: Runtime, caller: Caller, request: AskSt
 def table(tx: Transaction, runtime: Runtime, caller: Caller, request: AskStatistics) -> Statistics:
     """Report statistics for display in a table, skipping most percentiles to save time.
 
-    Run-time percentiles are computed only for the `totals` of each series. All other percentiles are null.
+    Only `run_p50` and `run_p95` for the whole period are computed. All other percentiles are null.
     """
     return _report(tx, caller, request, Durations.RUNS)
 
@@ -133,9 +133,8 @@ def _report(tx: Transaction, caller: Caller, request: AskStatistics, of_series: 
 def _ranks(totals: dict[Group, Tally], request: AskStatistics) -> dict[Group, tuple[float, ...]]:
     """Return a sort key for each queue, worker or model, according to `request.order`.
 
-    Higher keys come first. With `order="slowest"`, the key is a pair of run-time percentiles, which is
-    expensive to compute. That is skipped for entries too fast to make the top `request.limit`, and their key
-    is `()`.
+    Higher keys come first. With `order="slowest"`, keys are expensive to compute. An entry that cannot be
+    among the `request.limit` slowest therefore gets the key `()`.
     """
     rank = _RANKS[request.order]
     if request.order != "slowest":

@@ -47,10 +47,10 @@ def update_statistics(
 
 
 def is_behind(tx: Transaction, until: int, serials: str | None = None) -> bool:
-    """Return True if some data that is about to be deleted has not been counted in the statistics yet.
+    """Return True if the statistics have yet to count an event from time `until` or earlier.
 
-    The data is the events up to time `until`, and the LLM calls of the tasks in `serials` (a JSON array of
-    task row numbers).
+    Call this before deleting old data. If `serials` is given (a JSON array of task row numbers), also return
+    True if one of those tasks has an uncounted LLM call.
     """
     cursor: RollupCursor = tx.one("rollup_position")
     if cursor.next_at is not None and cursor.next_at <= until:
@@ -113,9 +113,9 @@ def count_page(tx: Transaction, runtime: Runtime) -> StatisticsUpdated:
 
 
 def kept_from(span: int, now: int) -> int:
-    """Return the Unix time of the oldest statistics still kept in time buckets of `span` seconds.
+    """Return the retention cutoff for statistics with a resolution of `span` seconds.
 
-    The result is in seconds, but `now` is in microseconds.
+    The result is a Unix time in seconds, but `now` is in microseconds.
     """
     return (now // SECOND_US - STATISTICS_KEPT_SECONDS[span]) // span * span
 

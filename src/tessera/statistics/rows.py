@@ -32,9 +32,11 @@ class BucketTotals(Row, frozen=True):
 class RollupCursor(Row, frozen=True):
     """The position in the event log up to which the statistics have been computed.
 
-    `seq` is the last event counted, and `next_at` is the time of the next event. `has_jobs` is nonzero if LLM
-    calls are waiting to be counted. `has_changes` is nonzero if corrections are waiting, such as from an
-    import.
+    Attributes:
+        seq: The sequence number of the last event counted.
+        next_at: The time of the next event.
+        has_jobs: Nonzero if some LLM calls have not been counted yet.
+        has_changes: Nonzero if the totals still need adjusting, for example to include imported tasks.
     """
 
     revision: int
@@ -53,10 +55,11 @@ class EventPage(Row, frozen=True):
 
 
 class CountedEvent(Row, frozen=True):
-    """An event that affects the statistics.
+    """An event in a task's life, such as a claim, with the details needed for the statistics.
 
-    `marked` is when the task started waiting or running, as saved by an earlier batch, or None. `created_at`
-    is the task's creation time, and is set only for `claimed` events.
+    Attributes:
+        marked: When the task last started waiting or running, according to the events counted so far.
+        created_at: When the task was created. Set only for `claimed` events.
     """
 
     at: int
@@ -90,10 +93,9 @@ class UncountedJob(Row, frozen=True):
 
 
 class JobVersion(Row, frozen=True):
-    """A version check for an LLM call record, used to detect concurrent updates.
+    """The id of an LLM call record, and how often it has changed since the statistics counted it.
 
-    `job` is the record's id. `uncounted` is how often the record has changed since it was last counted in the
-    statistics.
+    If `uncounted` differs between two reads, the record was updated in between.
     """
 
     job: int

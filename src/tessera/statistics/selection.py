@@ -130,9 +130,9 @@ class Selection:
 
 
 def _add_uncounted(tx: Transaction, counting: Counting) -> bool:
-    """Count the recent activity that the stored statistics lack, and add it to `counting`.
+    """Add the events and LLM calls that are newer than the stored statistics to `counting`.
 
-    Return True on success. If there is too much to count, add nothing and return False.
+    Return True on success. If there are too many, add nothing and return False.
     """
     events_max = STATISTICS_EVENTS_PAGE * STATISTICS_UNCOUNTED_PAGES_MAX
     jobs_max = STATISTICS_JOBS_PAGE * STATISTICS_UNCOUNTED_PAGES_MAX
@@ -152,11 +152,9 @@ def _add_uncounted(tx: Transaction, counting: Counting) -> bool:
 
 
 def _progress(cursor: RollupCursor, now: int) -> float:
-    """Estimate the fraction of the event log that the stored statistics cover.
-
-    The estimate uses event times, because sequence numbers jump after a restore.
-    """
+    """Estimate the fraction of the event log, by time, that the stored statistics cover."""
     if cursor.first_at is None:
         return 0.0
+    # Counting by sequence number would be wrong, because those numbers jump after a restore.
     fraction = ((cursor.next_at or now) - cursor.first_at) / max(1, now - cursor.first_at)
     return round(min(0.99, max(0.0, fraction)), 2)

@@ -29,13 +29,14 @@ _CAN_DEFER = tuple(map(int, pydantic.VERSION.split(".")[:2])) >= (2, 14)
 
 
 def _configure_models() -> None:
-    """Turn off field descriptions and eager validators in the base class of the SDK's pydantic models.
+    """Make the pydantic models of the `acp` package faster to import.
 
-    This must happen before the models are defined. `acp/__init__.py` would define them all, so the base class
-    is imported without running that file.
+    They are configured to skip field descriptions and to build their validators on first use. Call this
+    before importing `acp`.
     """
     if "acp" in sys.modules or (spec := importlib.util.find_spec("acp")) is None:
         return
+    # `acp/__init__.py` would define all models, so import their base class without running that file.
     sys.modules["acp"] = importlib.util.module_from_spec(spec)
     try:
         with suppress(ImportError, AttributeError):  # a release with another layout only loads more slowly
@@ -48,7 +49,7 @@ def _configure_models() -> None:
 def _define_models() -> None:
     """Import `acp.schema` quickly, by deferring the validators of its union types until first use.
 
-    The union types inherit their configuration from `pydantic.RootModel`, which is patched during the import.
+    To do so, this temporarily sets `defer_build` on their base class, `pydantic.RootModel`.
     """
     settings = pydantic.RootModel.model_config
     pydantic.RootModel.model_config = {**settings, "defer_build": _CAN_DEFER}

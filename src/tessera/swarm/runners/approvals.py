@@ -4,7 +4,7 @@ When an agent needs permission to run a tool or exceed its budget, Tessera asks 
 up by the exact text of that question, so an answer allows only what the person read.
 
 An agent must not be able to approve its own requests. Its tools can neither ask nor answer approval
-questions. The agent can write the task's checkpoint, so approvals are never read from there.
+questions. Approvals are never read from data that the agent can write, such as the task's saved state.
 """
 
 from __future__ import annotations

@@ -41,10 +41,11 @@ class Attempts:
     shared_worktree: Callable[[], Worktree | None]  # the worktree that all tasks use, if there is one
 
     def is_finished(self, saved: Checkpoint, lease: Lease) -> bool:
-        """Recover work that was committed but never submitted, for example because the worker crashed.
+        """Return True if the attempt in `saved` already produced its final commit.
 
-        Remove the task's old worktrees, and fetch the commit if necessary. Return True if there is such a
-        commit and it is ready to submit.
+        This happens if a worker crashes just before it reports the task's result. In that case, this method
+        also removes the task's old worktrees and fetches the commit. It returns False if the commit is
+        unavailable.
         """
         if saved.finished is None or saved.failures != lease.failures:
             return False
@@ -73,8 +74,8 @@ class Attempts:
     ) -> tuple[Checkpoint, Worktree, list[str]]:
         """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt.
 
-        If the task is to address review comments, pass the checkpoint of the reviewed attempt as `author`.
-        The agent then continues the conversation in which it wrote the code.
+        `author` is for tasks that fix reviewed code. It is the checkpoint of the attempt that wrote the code,
+        whose conversation the new attempt continues.
         """
         lease, repository = context.lease, self.repository
         named = Path(author.worktree.path).name if author else ""
@@ -187,8 +188,8 @@ class Attempts:
     ) -> Work | None:
         """Return the branch and commit of an interrupted attempt, so that the new attempt can continue it.
 
-        Return None if the last attempt failed instead of being interrupted (by a worker shutdown, for
-        example). `earlier` maps the branches of the task's earlier attempts to their commits.
+        A worker shutdown is one such interruption. Return None if the last attempt failed. `earlier` maps the
+        branches of the task's earlier attempts to their commits.
         """
         is_complete = previous is not None and previous.answer is not None
         if not (self.continues_work or is_complete) or not earlier:
@@ -227,10 +228,10 @@ def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> Task
 
 
 def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
-    """Return the previous attempt's work if a commit check rejected it, so that the agent can fix it.
+    """Return the previous attempt's commit if it was rejected, for example by a git hook.
 
-    The checks include git hooks and the file size limit. Return None if nothing was rejected, or if an
-    attempt at a fix has already failed.
+    The agent gets one chance to fix the commit. Return None if that fix has failed too, or if nothing was
+    rejected.
     """
     if previous is None or previous.rejected is None:
         return None

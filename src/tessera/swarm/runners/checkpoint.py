@@ -51,8 +51,8 @@ class Checkpoint(Struct):
     def take_answers(self, lease: Lease) -> list[str]:
         """Return people's new answers to the task's questions, as sentences for the agent's next prompt.
 
-        The answers are marked as delivered, so the next call does not repeat them. The sentences only inform
-        the agent: `Approvals` decides what it may do.
+        The answers are marked as delivered, so the next call does not repeat them. This does not grant any
+        permissions.
         """
         sentences = []
         for given in lease.inputs:

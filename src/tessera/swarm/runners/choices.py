@@ -28,9 +28,9 @@ class Choice(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """An id for this combination of program, model, mode and account, for use in checkpoints.
+        """A stable id for this combination of agent program, model and other settings.
 
-        It is a hash, because the configured command may contain secrets.
+        It is a hash, because the id is stored and the configured command may contain secrets.
         """
         return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:12]
 
@@ -66,8 +66,8 @@ def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
 def pick(choices: Sequence[Choice], retries: int, paused_accounts: Collection[str]) -> Choice | None:
     """Pick the agent program and model from `choices` for a task's next attempt.
 
-    `retries` is the index of the preferred entry, so each retry moves to the next fallback. Past the end of
-    the list, the last entry is preferred.
+    The first attempt gets `choices[0]`, the first retry gets `choices[1]`, and so on. Once the list runs out,
+    every retry gets the last entry.
 
     If that entry's LLM provider account is paused, the later entries are tried, then the earlier ones. Return
     None if every account is paused.

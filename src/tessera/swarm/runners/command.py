@@ -110,7 +110,7 @@ class ShellCommandHandler(TaskHandler):
         """Start the agent's command in `worktree`, and let it read `$TESSERA_LEASE_FILE`.
 
         That file describes the current lease and is replaced at each renewal. A sandbox that mounted only the
-        file would keep showing the old version, so its whole directory is made readable.
+        file would keep showing the old version, so the file's whole directory is made readable.
         """
         access += Access(read=(Path(env["TESSERA_LEASE_FILE"]).parent,))
         return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)

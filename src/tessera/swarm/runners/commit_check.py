@@ -64,10 +64,10 @@ if [ -f "$hook" ] && [ -x "$hook" ]; then exec "$hook" "$@"; fi
 def environment(
     worktree: Worktree, directory: Path, check: Sequence[str], env: Mapping[str, str]
 ) -> dict[str, str]:
-    """Install git hooks that stop an agent from committing files that its task may not change.
+    """Write git hooks to `directory`, and return the environment variables that enable them.
 
-    The hooks are written to `directory` and apply only in `worktree`. The pre-commit hook pipes the staged
-    file names to the command `check`. Return the variables to add to `env` to enable the hooks.
+    The hooks apply only in `worktree`. The pre-commit hook pipes the staged file names to the command
+    `check`, which can reject the commit. Add the returned variables to `env`.
     """
     directory.mkdir(exist_ok=True)
     config = directory / "config"
@@ -90,8 +90,8 @@ def refusal(
     A task that locks paths, such as `path:src`, may change only files under them. Any other task may change
     only files that no running task in `queue` has locked.
 
-    Pass `at_end` for the task's final commit, to skip the second rule. Another task may have locked a file
-    after the agent edited it, and that should not fail finished work.
+    Pass `at_end` for the task's final commit. A task without locks may then commit any file, so that its
+    finished work does not fail because another task has since locked a file.
     """
     held = [
         (task, worker.worker) for worker in store.workers() for task in worker.tasks if task.queue == queue

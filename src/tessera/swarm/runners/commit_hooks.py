@@ -1,8 +1,8 @@
 """Run the repository's `pre-commit` and `commit-msg` hooks on a task's complete change.
 
 The hooks run in the agent's worktree, where their tools are installed, before the work is pushed anywhere.
-The scripts come from the user's own checkout, so an agent cannot weaken them. If that checkout has none,
-Tessera uses the scripts that the setup command installed in the worktree, for example with husky.
+The hook files come from the user's own checkout, so an agent cannot weaken them. If that checkout has none,
+Tessera uses any hooks that the `setup` command in `swarm.toml` installed, for example with husky.
 
 Only these two hooks are run, because a hook such as `post-commit` might push or deploy unchecked work.
 """

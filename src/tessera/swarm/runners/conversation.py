@@ -136,17 +136,17 @@ class Conversation:
         *,
         usd_max: float | None,
     ) -> bool:
-        """Resume a session, or start a new one if the program cannot. Return True if it was resumed.
+        """Resume the agent's session if possible, or else start a new one. Return True if it was resumed.
 
         Args:
             directory: The agent's working directory.
             tools: The command of the MCP server that provides Tessera's tools. Empty for no tools.
             session_id: The session to resume, or None.
             session_usd: The cost of that session so far.
-            usd_max: The most that the turn may cost. It is passed to Claude Code to enforce, because that
-                program reports its cost only when a turn ends.
+            usd_max: A spending limit in dollars, which is passed to Claude Code to enforce.
         """
         self._directory = self._transcript.directory = str(directory)
+        # Claude Code reports its cost only when a turn ends, which is too late for Tessera to stop it.
         given = {"maxBudgetUsd": usd_max, "settings": self._program.settings or None}
         options = {name: value for name, value in given.items() if value is not None}
         # A suggestion for the next prompt would send the whole conversation to the model once more.
@@ -319,9 +319,9 @@ class Conversation:
         return RequestPermissionResponse(outcome=DeniedOutcome(outcome="cancelled"))
 
     async def _decision(self, request: Request) -> str | None:
-        """Wait for the decision on an agent's permission request, and return `ALLOW` or `REFUSE`.
+        """Wait for an agent's permission request to be decided, and return `ALLOW` or `REFUSE`.
 
-        Return None if nobody has answered yet, if the decision callback fails, or if the turn is cancelled.
+        Return None if the wait times out, fails or is cancelled.
         """
         deciding = self._deciding = asyncio.ensure_future(self._decide(request))
         try:

@@ -62,9 +62,10 @@ def needed_by(context: Context, repository: Repository, base: str) -> list[Work]
 
 
 def _is_settled(store: Tessera, repository: Repository, task_id: str, base: str) -> bool:
-    """Return True if a task's pull request is merged and in commit `base`, or will never be merged.
+    """Return True if dependent tasks do not need the branch of the task `task_id`.
 
-    Either way, a task that depends on it does not need its branch.
+    That is the case if commit `base` already contains the task's merged pull request, or if the pull request
+    will never be merged.
     """
     dependency = resolution.resolve(store, task_id) if repository.uses_pull_requests else None
     if dependency is None or dependency.state is resolution.State.FAILED:
@@ -84,10 +85,11 @@ def missing(repository: Repository, work: Work) -> str:
 def merge(
     repository: Repository, worktree: Worktree, base: str, works: Sequence[Work], rejected: Work | None
 ) -> Merged:
-    """Merge the earlier branches in `works` into `worktree`, stopping at the first conflict.
+    """Merge the branches that a task builds on, `works`, into `worktree`. Stop at the first conflict.
 
-    `rejected` is an earlier attempt that failed a commit check. Its changes are applied last, so that the
-    agent can fix them. They are squashed, to leave out commits that may contain a secret or a huge file.
+    `rejected` is the task's previous commit, if a check such as a git hook refused it. Its changes are
+    applied last, so that the agent can fix them. Its history is left out, because it may contain a secret or
+    a huge file.
     """
     git, merged = worktree.git, Merged()
     bases = {commit for work in (*works, rejected) if work for commit in work.bases}

@@ -19,12 +19,13 @@ class Chooser:
     """Chooses each task's agent program and model: the worker's first choice, or a fallback."""
 
     def __init__(self, limits: AgentLimits, resumes: Sequence[Agents], say: Callable[[str], object]) -> None:
-        """Set up the selection of agent programs and models. The candidates are `limits.choices`.
+        """Create a chooser for one worker.
 
         Args:
-            limits: The worker's candidates, and which LLM provider accounts are paused.
-            resumes: Other `[[agents]]` configuration blocks. Their programs are used only to continue
-                conversations that they started.
+            limits: Provides the agent programs and models to choose from, and the state of their usage
+                limits.
+            resumes: The `[[agents]]` settings of other workers, whose interrupted tasks this worker may
+                resume.
             say: Prints a message for the user.
         """
         self._accounts = limits.accounts
@@ -36,20 +37,18 @@ class Chooser:
     def choice_of(self, saved: Checkpoint) -> Choice | None:
         """Return the agent program and model with which to continue the attempt in `saved`.
 
-        If this worker does not have the attempt's exact settings, use its first choice with the same agent
-        program. Return None if this worker does not have that program at all.
+        Prefer the attempt's exact settings, and otherwise any settings with the same agent program. Return
+        None if this worker is not configured for that program.
         """
         same_program = [choice for choice in self._known if choice.name == saved.program]
         exact = [choice for choice in same_program if choice.key == saved.choice]
         return next(iter(exact or same_program), None)
 
     def choose(self, context: Context, resumed: Checkpoint | None, title: str) -> Choice | None:
-        """Choose the agent program and model for a claimed task.
-
-        LLM provider accounts that have hit a usage limit are skipped. Return None if all of them have.
+        """Choose the agent program and model for a claimed task. Return None if all are at a usage limit.
 
         To continue an attempt, pass its checkpoint as `resumed`. The attempt keeps its program and model if
-        they are still usable. `resumed` is updated with whichever are chosen.
+        they are still usable. The choice is recorded in `resumed`.
         """
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
@@ -81,7 +80,8 @@ class Chooser:
     def seconds_until_available(self, account: str, pause_seconds: float) -> float:
         """Return how many seconds a task must wait after an LLM provider account hits its usage limit.
 
-        This is `pause_seconds`, the pause of `account`, or less if a fallback account is available sooner.
+        `account` is paused for `pause_seconds`. The wait is shorter if a fallback account is available
+        sooner.
         """
         paused = self._accounts.paused()
         if account not in paused:  # the pause was not recorded, so the next lease would not switch
@@ -90,10 +90,9 @@ class Chooser:
         return min([pause_seconds, *others])
 
     def _retries(self, context: Context) -> int:
-        """Count how often a task's work has failed or been returned by the merge queue for changes.
+        """Count how often a task has failed, plus how often the merge queue has rejected its work.
 
-        Returned work is redone in a new task, so the failures of the tasks that this one replaces are
-        included.
+        The count includes earlier tasks for the same work, because each rejection creates a new task.
         """
         lease, store = context.lease, context.store
         retries = lease.failures

@@ -1,7 +1,7 @@
 """Send review comments to the same agent conversation that wrote the reviewed code.
 
-Agent programs look up a conversation by its working directory, so the new attempt's worktree reuses the path
-of the old worktree.
+An agent program stores its conversations by working directory. The comments are therefore addressed in a
+worktree at the same path as the original one.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from tessera.worker import Context
 
 
 def author_of(context: Context, repository: Repository) -> Checkpoint | None:
-    """Return the checkpoint of the agent conversation that should receive a task's review comments.
+    """Return the saved state of the attempt that wrote the code which this task must revise.
 
-    That is the conversation in which the reviewed code was written. Return None, to start a new conversation,
-    if:
+    The agent can then read the review comments in its original conversation. Return None, to start a new
+    conversation, if:
 
-    - the task has no comments from a reviewer (those from the merge queue do not count),
+    - the task was not created by a reviewer's request for changes,
     - the task has already failed once, or
     - the conversation is not on this machine.
     """

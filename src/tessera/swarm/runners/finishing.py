@@ -72,15 +72,15 @@ def _require_finished(repository: Repository, worktree: Worktree, place: TaskBra
     if operation := worktree.unfinished_operation():
         raise Failed(
             f"the agent stopped in the middle of a git {operation}, so its work cannot be committed."
-            f" The agent must finish or abort the {operation} before it ends its turn"
+            f" When you retry the task, tell the agent to finish or abort the {operation}"
         )
     if (branch := worktree.branch()) != place.branch:
         _return_to_branch(repository, worktree, place, branch)
     if not worktree.git.is_ancestor(place.base, "HEAD"):
         raise Failed(
             f"the task's starting commit {place.base[:12]} is no longer on its branch, because the agent"
-            " amended, rebased or reset it. The agent must only add commits, and undo changes with"
-            " `git revert`"
+            " amended, rebased or reset it. The agent must not rewrite existing commits. If it needs to"
+            " undo one, it can use `git revert`"
         )
     if why := submodules.why_files_cannot_land(worktree):
         raise Failed(why)
@@ -94,15 +94,15 @@ def _return_to_branch(
     own = git.resolve(ref) or place.base
     if not git.is_ancestor(own, "HEAD"):
         raise Failed(
-            f"the agent switched away from the branch {place.branch}, and left some of that branch's"
-            " commits behind. The agent must stay on the task's branch"
+            f"the agent switched away from the task's branch {place.branch}, so its result lacks some of"
+            " that branch's commits. When you retry the task, tell the agent not to switch branches"
         )
     users = repository.checkout.git.resolve(HEADS + other) if other else None
     is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]
     if users is not None and not is_earlier_attempt and not git.is_ancestor(users, own):
         raise Failed(
-            f"the agent switched to {other}, a branch whose unrelated commits would be merged too."
-            " The agent must stay on the task's branch"
+            f"the agent switched to {other}, which has commits that are not part of this task, so its work"
+            " cannot be merged. When you retry the task, tell the agent not to switch branches"
         )
     git.run("update-ref", ref, worktree.head())
     git.run("symbolic-ref", "HEAD", ref)
@@ -119,7 +119,8 @@ def _reject_copied_files(worktree: Worktree, base: str) -> None:
         options = ("-z", "--format=", "--name-only", "--no-renames", "--diff-filter=A", "-c")
         if added := copied.intersection(worktree.git.fields("log", *options, f"{base}..HEAD", "--")):
             raise Rejected(
-                f"the change adds private files that were copied from the user's checkout: {_listed(added)}."
+                "the change adds local files that may contain secrets and must not be committed:"
+                f" {_listed(added)}."
                 " Take them out of the change with `git rm --cached`"
             )
 

@@ -201,8 +201,11 @@ class TaskHandler(ABC):
     def _may_continue(self, saved: Checkpoint) -> bool:
         """Return True if the attempt in `saved` can be continued instead of started over.
 
-        It can if the agent had finished, if a fallback agent is to take over, or if the conversation can be
-        resumed.
+        That is the case if:
+
+        - the agent is done, and only committing its work remains,
+        - a fallback agent is due to take over, or
+        - the agent's conversation can be resumed.
         """
         takes_over = saved.awaits_fallback and self._shared_worktree() is None
         return saved.answer is not None or takes_over or self._can_resume(saved)
@@ -210,12 +213,13 @@ class TaskHandler(ABC):
     async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
         if saved.answer is not None:
             return await asyncio.to_thread(self._finish, context, saved, worktree, saved.answer)
+        # For compatibility, a `swarm.toml` without a sandbox keeps a separate budget for each subtask.
         is_shared = self._workspaces.sandbox is not None and self._budget(saved) != TaskBudget()
         used, approvals = await asyncio.to_thread(_account_of, context, is_shared)
         over_budget = self._budget(saved).question(approvals.spending, used)
         if over_budget is not None and approvals.decision(over_budget) == REFUSE:
             raise Failed(
-                f"the task's budget is used up, and a person refused to spend {over_budget.what}."
+                f"the task's budget is used up, and a person denied the request to spend {over_budget.what}."
                 " To allow more, raise `task_usd` or `task_tokens` under [[agents]]"
             )
         try:
@@ -321,8 +325,7 @@ def _account_of(context: Context, is_shared: bool) -> tuple[Used, Approvals]:
     """Return how much of a task's budget is spent, and the approvals that people have given it.
 
     If `is_shared` is True, the task shares one budget with its parent, subtasks and siblings, so their
-    spending is included. Budgets are shared only in a sandbox, so that a `swarm.toml` without one keeps its
-    per-task budgets.
+    spending is included.
     """
     store, task_id = context.store, context.lease.task_id
     relatives = budget_relatives(store, task_id) if is_shared else []

@@ -63,8 +63,8 @@ def locate_in_shell(line: str, workspaces: Workspaces, worktree: Worktree) -> tu
 def _programs_in(argv: Sequence[str]) -> list[int]:
     """Return the indexes of the words in `argv` that are file paths of an executable or script.
 
-    For example, the result is `[0]` for `./agent -v`. It is `[1]` for `python agent.py`, because `python` is
-    looked up in `PATH`.
+    For example, the result is `[0]` for `./agent -v`. For `python agent.py` it is `[1]`, because a bare
+    command name such as `python` is not a path.
     """
     words = [
         index
@@ -81,7 +81,8 @@ def _programs_in(argv: Sequence[str]) -> list[int]:
 def _is_managed(path: Path, workspaces: Workspaces) -> bool:
     """Return True if `path` is in Tessera's state directory or in a directory that agents can write to.
 
-    An agent may control such a file, so it must not be used to decide what the sandbox can read.
+    An agent could replace such a file with a link to a private directory. Do not grant the sandbox access
+    based on where the file points.
     """
     settings, root = workspaces.sandbox_settings, workspaces.repository.root
     writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]

@@ -1,8 +1,8 @@
 """Make the agent program opencode report its token usage and cost after every LLM request.
 
-By default, opencode reports usage only after it has finished responding to a prompt, and only for its last
-LLM request. When it hits a usage limit, it waits silently. Tessera therefore loads a plugin into opencode
-that reports each request and each limit.
+By default, opencode reports too little: only the last LLM request for each prompt, and nothing when the
+provider's usage limit is reached. Tessera therefore loads a plugin that reports every request and every usage
+limit error.
 
 The plugin reports over the existing Agent Client Protocol connection. This works in any sandbox, and the
 worker does not have to read opencode's files.

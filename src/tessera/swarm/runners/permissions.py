@@ -111,8 +111,8 @@ class Rules:
     def __init__(self, allowed: Sequence[str] = (), *, read_only: bool = False) -> None:
         """Parse the user's `allow` rules, such as `execute git *`. Raise `ValueError` if one is invalid.
 
-        Editing files in the agent's worktree is normally allowed without a rule. If `read_only` is True, it
-        is not.
+        By default, the agent may edit files in its worktree without asking. With `read_only`, edits need a
+        rule or a person's approval.
         """
         self._read_only = read_only
         self._rules = [_parse_rule(rule) for rule in allowed]
@@ -193,8 +193,8 @@ def _matches_url(url: str, pattern: str) -> bool:
 def _escaped(text: str) -> str:
     """Return `text` in shell `$'...'` quoting if it has line breaks or control characters.
 
-    Each line break is also written as an escape sequence, so it remains visible when a question is shown on
-    one line.
+    A line break is written as `\\n` followed by a real line break, so it stays visible even if the lines are
+    later joined.
     """
     if text.isprintable() and not text.startswith("$'"):
         return text

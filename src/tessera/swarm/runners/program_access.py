@@ -49,13 +49,12 @@ def program_access(
     access that `[sandbox]` lists.
 
     Args:
-        workspaces: The workspaces that will launch the program.
-        worktree: The worktree in which it will run.
+        workspaces: Provides the repository and the sandbox.
+        worktree: The worktree in which the program will run.
         name: The name of the program's executable.
         model: The `model` setting, which can select a provider.
-        executables: Other executables that it needs, such as Node.js.
-        conversation: A worktree name. Conversations are saved per worktree, and this selects which ones the
-            program sees. Default: the name of `worktree`.
+        executables: Other executables that the program needs, such as Node.js.
+        conversation: The name of the worktree whose saved conversations to use. Default: `worktree`.
 
     Raises:
         OSError: The state directory cannot be written.
@@ -112,9 +111,6 @@ def _redirect(program: AgentProgram, root: Path, home: Path, environ: Mapping[st
 
     Each directory is linked into `home`, the sandbox's home directory. Return the environment variables to
     set, such as `CODEX_HOME`.
-
-    XDG variables also affect other tools, so they are returned only when the link is not enough. That is the
-    case if the user has set the variable, or if creating the link fails.
     """
     env = {}
     for part in program.directories:
@@ -124,6 +120,7 @@ def _redirect(program: AgentProgram, root: Path, home: Path, environ: Mapping[st
         except OSError:
             pass
         else:
+            # XDG variables affect other tools too, so rely on the link unless the user has set one.
             if part.variable.startswith("XDG_"):
                 if part.variable not in environ:
                     continue

@@ -1,8 +1,8 @@
 """Keep the OAuth tokens of a sandboxed agent program in sync with the user's own login file.
 
-Each agent gets a copy of the login file. Sharing the original would be unsafe, because it also holds settings
-that could run code outside the sandbox. Agent programs also save the file by renaming a new one over it,
-which would break a link or mount.
+Each agent gets a copy of the login file, for two reasons. The original also holds settings that could run
+code outside the sandbox. And a link or mount would break, because agent programs replace the file when they
+save it.
 
 A refresh token works only once, so an agent that refreshed only its own copy would log everyone else out.
 Refreshed tokens, and nothing else, are therefore written back to the user's file.
@@ -110,8 +110,12 @@ def shared(logins: Sequence[Login]) -> Iterator[None]:
 def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -> Settings:
     """Do a three-way merge of the OAuth tokens in a login file, and return the result.
 
-    `current` is the user's file, `refreshed` is the sandbox's copy, and `agreed` is their content at the last
-    sync. If both sides have new tokens, `current` wins. Nested dicts are merged in the same way.
+    If both sides have new tokens, `current` wins.
+
+    Args:
+        current: The user's file.
+        agreed: The common base, from the last sync.
+        refreshed: The sandbox's copy.
     """
     result = {
         key: _with_new_tokens(value, table(agreed, key), table(refreshed, key))
@@ -126,11 +130,8 @@ def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -
 
 
 def _is_token(value: object) -> bool:
-    """Return True if `value` looks like an OAuth token or an expiry time.
-
-    Empty values do not count. An agent program blanks its tokens when a refresh fails, and those blanks must
-    not replace the user's tokens.
-    """
+    """Return True if `value` is a plausible, non-empty value for an OAuth token or expiry field."""
+    # An agent program blanks its tokens when a refresh fails. Blanks must not reach the user's file.
     return isinstance(value, str | int | float) and bool(value and _TOKEN.fullmatch(str(value)))
 
 

@@ -1,8 +1,10 @@
 """The private directories in which sandboxed agent programs keep their settings and conversations.
 
 There is one directory for each worktree and agent program. The directory outlives the worktree, so that
-`tessera open` can find the conversation. An agent can write anything there, so the directory must never be
-used outside a sandbox.
+`tessera open` can find the conversation.
+
+Never run an agent program on such a directory outside a sandbox. The agent may have planted settings there
+that run code.
 """
 
 from __future__ import annotations
@@ -92,7 +94,7 @@ def _seed_directory(root: Path, part: Directory, environ: Mapping[str, str]) -> 
 def _seed_claude(root: Path, environ: Mapping[str, str], worktree: Path) -> None:
     """Set up Claude Code's private directory in `root` with the user's account and MCP servers.
 
-    Its start-up dialogs are marked as accepted, and its own sandbox is turned off.
+    This also turns off Claude Code's start-up dialogs and its built-in sandbox.
     """
     config, private = CLAUDE.config_directory(environ), Path(CLAUDE.config.default)
     state = {}

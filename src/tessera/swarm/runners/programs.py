@@ -84,8 +84,8 @@ def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], obj
 def install_adapter(adapter: Adapter, say: Callable[[str], object]) -> tuple[str, ...]:
     """Install the npm package that adds Agent Client Protocol support to an agent program.
 
-    Return the command that runs it. The package can download its own copy of the agent program, but that is
-    skipped in favor of the user's.
+    Return the command that runs the adapter. The agent program itself is not downloaded, because the adapter
+    uses the user's installation.
     """
     node = npm_packages.node(say)
     modules = npm_packages.install(adapter.package, adapter.version, say, node)

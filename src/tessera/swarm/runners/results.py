@@ -42,7 +42,10 @@ def finish(
     run: RunCommand,
     say: Callable[[str], object],
 ) -> None:
-    """Commit and publish an agent's changes after its final `answer`, and set `saved.finished`.
+    """Commit a finished agent's changes, and copy the commit to a branch in the user's repository.
+
+    The commit and the agent's final `answer` are recorded in `saved`, the task's checkpoint. If a remote is
+    configured, the commit is also pushed.
 
     Raise `Failed` if the agent gave up or its changes are rejected. Raise `Blocked` for a problem on this
     machine, such as a full disk.

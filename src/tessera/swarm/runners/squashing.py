@@ -1,7 +1,7 @@
-"""Squash a task's commits before they are pushed, so that unchecked content is not published.
+"""Squash a task's commits before they are pushed, so that their history cannot leak a secret.
 
 Tessera runs the repository's `pre-commit` hook once, on the task's combined diff. The hook would miss a
-secret that one commit adds and a later commit deletes, so the intermediate commits are dropped.
+secret that one commit adds and a later commit deletes. After squashing, only the combined diff is left.
 """
 
 from __future__ import annotations
@@ -19,16 +19,12 @@ from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS
 def drop_unchecked_history(
     repository: Repository, worktree: Worktree, saved: Checkpoint, has_hook: bool
 ) -> bool:
-    """Squash task commits that the `pre-commit` hook may not have seen. Return True if any were squashed.
+    """Squash a task's commits, so that the history holds nothing that skipped the `pre-commit` hook.
 
-    Which commits are squashed depends on the settings:
+    With the `squash` merge strategy, all commits made for this task are squashed. With other strategies,
+    squashing starts at Tessera's first work-in-progress commit, and happens only if `has_hook` is True.
 
-    - With the `squash` merge strategy: all of the task's own commits.
-    - Otherwise, if there is a `pre-commit` hook (`has_hook`): everything from Tessera's first
-      work-in-progress commit onwards, because such commits bypass the hook.
-    - Otherwise: none.
-
-    The new commit has a placeholder message.
+    Return True if anything was squashed. The new commit has a placeholder message.
     """
     squash_all = repository.landing.strategy == "squash"
     if not (squash_all or has_hook):

@@ -1,7 +1,9 @@
 """Record a task's cost while its agent works, and enforce the task's budget.
 
-The cost is saved incrementally, so that it is not lost if an attempt crashes or times out. An agent reports
-the cost of its whole session, so the cost already recorded under earlier leases is subtracted.
+The cost is saved incrementally, so that it is not lost if an attempt crashes or times out.
+
+An agent reports a running total for its session, and a session can be resumed under a new lease. Each lease
+therefore records only the increase.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ class TaskBudget(Struct, frozen=True):
 
 
 class ModelJob:
-    """Records an agent's tokens and cost during one run of a task, as a single LLM call record.
+    """Saves the total tokens and cost of one agent run to the store, as one entry in the task's costs.
 
     Errors from the store are ignored, so that they do not interrupt the agent.
     """

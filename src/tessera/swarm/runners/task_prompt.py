@@ -47,9 +47,10 @@ FOR_LIVE_SESSIONS: Final = FOR_AGENTS + _LIVE_END
 def first(
     lease: Lease, handover: Handover, place: TaskBranch, rules: str, preamble: str, situation: Sequence[str]
 ) -> str:
-    """Return the prompt that starts a conversation.
+    """Return the first prompt that an agent receives for a task.
 
-    `preamble` is the user's text for every task. `situation` has paragraphs about the worktree's state.
+    `preamble` is the `prompt` setting from `swarm.toml`, which goes at the top. `situation` has paragraphs
+    about the worktree's state.
     """
     brief, returned = split_brief(lease.brief)
     parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", text_of(brief)]

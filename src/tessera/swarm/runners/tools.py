@@ -38,7 +38,7 @@ class ToolSocket:
 
     Attributes:
         path: The socket's path.
-        access: What a sandbox needs in order to use the tools.
+        access: Read access to the socket's directory, to be granted to the agent's sandbox.
         command: What the agent program runs as its MCP server: a script that forwards stdio to the socket.
     """
 
@@ -83,8 +83,7 @@ class ToolSocket:
         """Return the environment variables that an agent's `tessera` and `git` commands need.
 
         Without a sandbox, `tessera` commands reach the store through `store_env`. In a sandbox, they use this
-        socket. The git variables enable hooks that refuse a commit of files that the task may not change,
-        such as files that another task has locked.
+        socket. The git variables enable a pre-commit hook that enforces the tasks' file locks.
         """
         if isinstance(launcher, SandboxLauncher):
             store_env = {"TESSERA_STORE": f"{TASK_SCHEME}{self.path}"}

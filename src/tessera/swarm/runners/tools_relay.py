@@ -50,10 +50,10 @@ def relay(path: str) -> int:
 
 
 def check_paths(path: str) -> int:
-    """Check the file names on stdin against the tasks' path locks, for the git `pre-commit` hook.
+    """Ask the worker whether the agent may commit the files named on stdin, and return an exit code.
 
-    `path` is the Unix socket of the worker that does the check. Return exit code 1 if this task may not
-    change one of the files, and otherwise 0.
+    The exit code is 1 if a file is off limits, for example because another task has locked it. Otherwise it
+    is 0. `path` is the worker's Unix socket.
     """
     import json
 

@@ -103,7 +103,9 @@ class ToolRequests:
         try:
             return commit_check.refusal(context.store, lease.queue, lease.task_id, files)
         except TesseraError as error:
-            raise Fault(INTERNAL_ERROR, f"cannot read path locks from the store ({error.code})") from error
+            raise Fault(
+                INTERNAL_ERROR, f"the query for files that tasks have locked failed ({error.code})"
+            ) from error
 
 
 @cache

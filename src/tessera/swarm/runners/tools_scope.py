@@ -79,8 +79,7 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
     held_tools.check(operation, request)
     if blockers.is_reserved(held_tools.question_in(operation, request)[0]):
         raise Forbidden(
-            "the question ends with the same text as Tessera's own reports of blocked tasks, so it would be"
-            " mistaken for one",
+            "the question ends with a phrase that is reserved for Tessera's own messages",
             next="Reword the end of the question.",
         )
     filled, allowed = _OPERATIONS[operation]
@@ -92,7 +91,8 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
             raise Forbidden(f"{name}: an agent cannot act on another task or queue", next=f"Omit {name}.")
         elif name not in (*_IGNORED, *filled) and value:  # clients also send defaults
             raise Forbidden(
-                "the request sets an option that is not available to an agent: omit optional arguments",
+                "the request sets an option that is not available to an agent. Allowed options:"
+                f" {', '.join(sorted(allowed)) or 'none'}",
                 next=_OWN_TASK_ONLY,
             )
     if isinstance(children := fields.get("children"), list):
@@ -119,7 +119,7 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
     for name in (RETURNED, SOURCE, ORIGIN):  # the lander acts on these outside the sandbox
         if isinstance(child.get("brief"), dict) and name in child["brief"]:
             raise Forbidden(
-                f"{place}.brief: the field name {name} is reserved for the merge queue",
+                f"{place}.brief: a subtask's input cannot have a field named `{name}`, which is reserved",
                 next="Rename the field.",
             )
 

@@ -1,4 +1,4 @@
-"""Count the tokens and the cost of an agent program's turn, and notice when it reaches a limit.
+"""Count the tokens and cost of an agent's turn, and detect the LLM provider's usage limit errors.
 
 Malformed usage reports from the agent program are ignored.
 """
@@ -138,10 +138,9 @@ class TurnUsage:
             self.run.cost_usd = (self.run.cost_usd or 0) + request.usd
 
     def _count_step(self) -> None:
-        """Add an estimate for the latest LLM request to the running token total.
+        """Add the estimated tokens of the latest LLM request to the running total.
 
-        The estimate is the size of the request's context. The exact count arrives only when the agent has
-        finished responding.
+        The exact total is not known until the agent's whole turn has ended.
         """
         self.run.usage = {"total_tokens": self.run.usage.get("total_tokens", 0) + self._step_tokens}
         self._step_tokens = 0

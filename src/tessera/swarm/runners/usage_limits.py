@@ -50,8 +50,8 @@ _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep",
 class LimitSignal(NamedTuple):
     """An agent program's structured report that it has reached a usage limit or rate limit.
 
-    `resets_at` takes precedence over any time in the error message, unless it is in the past or more than 8
-    days away.
+    `resets_at` is when the limit will be lifted. A time in the past or more than 8 days away is ignored, and
+    the program's error text is searched for a time instead.
     """
 
     resets_at: float | None = None  # in seconds since the Unix epoch

@@ -92,10 +92,10 @@ def work_in(output: Any) -> Work | None:
 
 
 def split_brief(brief: Any) -> tuple[Any, Returned | None]:
-    """Split `brief`, the task's input, into the user's original input and a `Returned` record.
+    """Split `brief`, the task's input, into the user's original input and details of rejected work.
 
-    The record is present if the task is to fix a branch that a reviewer or the merge queue rejected. It is
-    None for an ordinary task.
+    When a reviewer or the merge queue rejects a branch, a new task is created to fix it. For that task, the
+    second value names the branch and the reason. For any other task, it is None.
     """
     try:
         returned = msgspec.convert(brief[RETURNED], Returned)

@@ -56,10 +56,10 @@ class Backend(ABC):
 
 
 def deferred(env: Mapping[str, str]) -> dict[str, str]:
-    """Return `env` with variables such as `LD_PRELOAD` renamed, so that they have no effect yet.
+    """Rename variables such as `LD_PRELOAD` in `env`, to disable them until the sandbox is set up.
 
-    These variables make programs load code, possibly from the agent's worktree. The programs that set up the
-    sandbox run outside it, so they must not load that code. `entry.py` restores the names inside the sandbox.
+    These variables make programs load code, possibly from the agent's worktree. That must not happen outside
+    the sandbox. `entry.py` restores the names inside it. `env` itself is not modified.
     """
     return {
         entry.DEFERRED + name if name.startswith(("LD_", "GCONV_PATH", "LOCPATH")) else name: value

@@ -93,10 +93,9 @@ class Bubblewrap(Backend):
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the path at which a sandboxed process sees its temporary directory, usually `/var/tmp`.
 
-        If the policy already uses `/var/tmp` or a path inside it, the directory keeps its real path,
-        `policy.temporary`. Otherwise that policy path would be mounted inside a writable directory, where a
-        command could replace it with a symbolic link.
+        If `policy` already uses `/var/tmp` or a path inside it, return the real path, `policy.temporary`.
         """
+        # A mount point inside the writable temporary directory could be swapped for a symbolic link.
         is_taken = any(path.is_relative_to(TEMPORARY) for path in (*policy.paths, *policy.links))
         return policy.temporary if is_taken or policy.mode_of(TEMPORARY) is not Mode.HIDDEN else TEMPORARY
 

@@ -24,8 +24,8 @@ _SCOPE_ABSTRACT_UNIX_SOCKET = 1
 def scope_abstract_sockets(*, apply: bool) -> bool:
     """Block connections to abstract Unix sockets that were created outside the sandbox.
 
-    Return True on success, or False if the kernel lacks support (Landlock on Linux 6.12 or later). If `apply`
-    is False, only test for that support.
+    Return True on success, or False if the kernel does not support this. It needs Landlock and Linux 6.12 or
+    later. If `apply` is False, only test for support.
     """
     import ctypes
 

@@ -22,8 +22,8 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
 
     `visible` lists the paths that the sandbox may read. Each of them that is inside `real` gets a link.
 
-    If `private` already exists, do nothing. Writing there is unsafe, because a sandboxed process may have
-    planted symbolic links that point outside the sandbox.
+    If `private` already exists, leave it untouched. A sandboxed process may have planted symbolic links in
+    it, and writing through those could change files outside the sandbox.
     """
     if private.exists():
         return

@@ -78,8 +78,8 @@ class AllowList:
         A private or local address needs an explicit entry in the allow list: either the IP address itself, or
         the exact `host:port` of `target`.
 
-        For a link-local address, only an entry for the IP address counts. Cloud providers serve credentials
-        on such addresses.
+        A link-local address is allowed only if the IP address itself is listed. This stops an allowed host
+        name from leading to a cloud metadata service, which hands out credentials.
         """
         if self.allows(Endpoint(str(address), target.port)):
             return True

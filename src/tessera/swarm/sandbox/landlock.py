@@ -51,8 +51,8 @@ class Landlock(Backend):
     def problem(self) -> str | None:
         """Return why Landlock cannot enforce the settings on this machine, or None if it can.
 
-        Landlock cannot restrict the network by host. On kernels where it cannot block Unix sockets either,
-        Tessera never picks it automatically: the user must set `backend = "landlock"`.
+        For example, Landlock cannot restrict the network by host. Before Linux 7.1 it also leaves Unix
+        sockets open, which is reported as a problem unless the user has set `backend = "landlock"`.
         """
         if self._abi < kernel.ABI_TRUNCATE:
             return "it needs Linux 6.2 or later, with Landlock enabled"

@@ -63,9 +63,8 @@ class SandboxLauncher(Launcher):
     def start(self, argv: Sequence[str], **options: Any) -> ChildProcess:
         """Start a sandboxed process.
 
-        Until the process exits, Tessera's own git commands use a private copy of the worktree. They run
-        outside the sandbox, so the process could otherwise redirect them by swapping a file for a symbolic
-        link.
+        While the process runs, Tessera's own git commands use a private copy of the worktree. In the real
+        worktree, the process could plant a symbolic link that makes git access files outside the sandbox.
         """
         process = super().start(argv, **options)
         self.worktree.mirror.use_during([strays.identity_of(process.pid)])
@@ -82,16 +81,17 @@ class SandboxLauncher(Launcher):
         return variables.inherited(env, requested) | {"HOME": str(self.home)}
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Return the background processes that a command left running, minus the sandbox's own helpers.
+        """Return the processes in `identities`, minus the sandbox's own helpers.
 
-        `identities` lists all of the remaining processes, as `PID:START` strings (process id and start time).
-        If only helpers remain, wait briefly for them to exit.
+        `identities` lists what a command left running, as `PID:START` strings (process id and start time). If
+        only helpers remain, wait briefly for them to exit.
 
-        A running process could tamper with the worktree, so Tessera's git commands use a private copy of the
-        worktree until all of `identities` have exited. That includes the helpers, because they run as long as
-        any sandboxed process does, even one that has avoided detection.
+        As a side effect, Tessera's git commands use a private copy of the worktree until all of these
+        processes have exited.
         """
         everyone = list(identities)
+        # A running process could tamper with the worktree. Track the helpers too: they live as long as
+        # any sandboxed process does, even one that has avoided detection.
         self.worktree.mirror.use_during(everyone)
         servers = tuple(identity for identity in everyone if not _is_backend(identity))
         for _ in range(0 if servers else EXIT_POLLS_MAX):  # avoids the cost of the mirror
@@ -102,7 +102,7 @@ class SandboxLauncher(Launcher):
     def _needed_by(self, program: str, env: Mapping[str, str]) -> list[Path]:
         """Return the extra paths that the sandbox must be able to read in order to run `program`.
 
-        None are needed for a program on `PATH` or in the worktree. Raise `OSError` if `program` does not
+        The list is empty for a program on `PATH` or in the worktree. Raise `OSError` if `program` does not
         exist.
         """
         if os.sep not in program:

@@ -2,9 +2,9 @@
 
 The worker gets sockets inside the namespace, on which it serves an HTTP proxy to those commands.
 
-A short-lived process creates the namespace and passes its file descriptors to the worker. The namespace
-exists as long as the worker holds those descriptors or any command is running in it. That process runs under
-bubblewrap, because some systems let only bubblewrap create namespaces without root.
+A short-lived helper creates the namespace and passes its file descriptors to the worker. The helper runs
+under bubblewrap, because some systems let only bubblewrap create namespaces without root. The namespace
+exists as long as the worker holds those descriptors or any command is running in it.
 """
 
 from __future__ import annotations
@@ -61,11 +61,10 @@ class Namespace:
 
 
 def _receive_descriptors(prefix: Sequence[str], families: Sequence[int]) -> list[int]:
-    """Create sockets inside a network namespace, and return a list of file descriptors.
+    """Create sockets inside a network namespace, which the command `prefix` creates or joins.
 
-    The first two descriptors are needed to join the namespace later: the user namespace that owns it, then
-    the network namespace itself. One socket for each of `families` follows. `prefix` is the command that
-    creates or joins the namespaces.
+    Return file descriptors in this order: the user namespace, the network namespace, and one socket for each
+    of `families`.
     """
     argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d}" for each in families)]
     ours, theirs = socket.socketpair()

@@ -67,9 +67,9 @@ class Networks:
         self._reporting = threading.Lock()
 
     def problem(self) -> str | None:
-        """Return why restricted networks do not work on this machine and how to fix that, or else None.
+        """Return why this machine cannot limit a sandbox's network access, or None if it can.
 
-        This creates and joins a network namespace as a test.
+        The message includes the fix. This creates and joins a network namespace as a test.
         """
         if not os.path.exists(self._nsenter):
             return "a restricted `network` needs nsenter (for example: sudo apt-get install util-linux)"
@@ -127,8 +127,8 @@ class _Network:
     def route(self, allowed: AllowList) -> Route:
         if PROXY in allowed.loopback:
             raise OSError(
-                f"cannot forward {PROXY} into the sandbox: the sandbox's HTTP proxy uses that port."
-                " Run your own server on another port, and update its entry in `network` under [sandbox]"
+                f"`network` under [sandbox] lists {PROXY}, but that port is reserved for the sandbox's HTTP"
+                " proxy. Move the service that listens there to another port, and list that port instead"
             )
         missing = {PROXY, *allowed.loopback} - self._listening
         if wanted := [each for each in missing if _family(each) == socket.AF_INET or _has_ipv6()]:
@@ -178,9 +178,8 @@ def _listen(listener: socket.socket, endpoint: Endpoint) -> bool:
     except OSError as error:
         if error.errno != errno.EADDRNOTAVAIL or listener.family != socket.AF_INET6:
             raise OSError(
-                f"cannot forward {endpoint} into the sandbox ({error.strerror}):"
-                " a server in the sandbox, such as one that the setup command starts, may be using that port."
-                " If so, move that server to another port"
+                f"cannot forward {endpoint} into the sandbox ({error.strerror})."
+                " If your setup command starts a server on that port, give the server another port"
             ) from None
         listener.close()
         return False
@@ -188,7 +187,7 @@ def _listen(listener: socket.socket, endpoint: Endpoint) -> bool:
 
 
 def _forwarded(endpoint: Endpoint, allowed: AllowList) -> Endpoint:
-    """Return the destination outside the sandbox for connections to the loopback `endpoint` inside it.
+    """Return the address on the host to which the sandbox's loopback `endpoint` is forwarded.
 
     If both 127.0.0.1 and ::1 are allowed on that port, return `localhost`, so that both addresses are tried.
     """

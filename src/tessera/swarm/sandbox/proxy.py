@@ -158,7 +158,9 @@ def _destination(request: h11.Request) -> tuple[Endpoint, str]:
         target := hosts.endpoint(url["authority"], hosts.DEFAULT_PORTS["http"])
     ):
         return target, "/" + url["path"].removeprefix("/")
-    raise _Rejected(HTTPStatus.BAD_REQUEST, "send `CONNECT host:port`, or a request for an http:// URL")
+    raise _Rejected(
+        HTTPStatus.BAD_REQUEST, "invalid proxy request: expected `CONNECT host:port` or a full http:// URL"
+    )
 
 
 def _outgoing(request: h11.Request, target: Endpoint, path: str, upstream: Upstream | None) -> h11.Request:

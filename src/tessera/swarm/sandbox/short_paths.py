@@ -16,9 +16,9 @@ PREFIX: Final = "tessera-tmp-"
 
 
 class ShortPaths:
-    """Creates symbolic links that give worktrees' temporary directories short paths. Thread-safe.
+    """Shortens each sandbox's `TMPDIR` path with a symbolic link. Thread-safe.
 
-    This is for sandbox backends that cannot mount a directory at a short path.
+    Programs create Unix sockets in `TMPDIR`, and a socket's path is limited to 107 bytes.
     """
 
     def __init__(self) -> None:
@@ -26,10 +26,9 @@ class ShortPaths:
         self._lock = threading.Lock()
 
     def holder(self, policy: Policy) -> Path:
-        """Return the temporary directory through which a sandbox reaches its `TMPDIR` by a short path.
+        """Return the directory that holds the symbolic link through which a sandbox's `TMPDIR` is reached.
 
-        The directory contains a symbolic link to the sandbox's private files. Each worktree has its own
-        directory, which is created on first use.
+        Each worktree has its own directory, which is created on first use.
         """
         with self._lock:
             if (holder := self._holders.get(policy.directory)) is None:

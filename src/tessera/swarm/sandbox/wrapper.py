@@ -84,7 +84,7 @@ class Wrapper(Backend):
         ]
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short path to the sandbox's temporary directory, for use as `TMPDIR`.
+        """Return the sandbox's `TMPDIR`: a path to its temporary directory, shortened by a symbolic link.
 
         Programs create Unix sockets there, and a socket's path is limited to 107 bytes.
         """
@@ -93,7 +93,7 @@ class Wrapper(Backend):
     def release(self, directory: Path) -> None:
         """Clean up after the last sandboxed command in the worktree at `directory`.
 
-        This removes the short alias that was created for the worktree's `TMPDIR`.
+        This removes the symbolic link to the worktree's temporary directory.
         """
         self._short_paths.release(directory)
 

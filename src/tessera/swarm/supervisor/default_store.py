@@ -20,11 +20,10 @@ NAME: Final = "tessera.db"
 
 
 def find(checkout: Checkout, location: str) -> str:
-    """Return the store's location, even if the `tessera.db` link was deleted. This changes no files.
+    """Return `location`, or the store's real path if `location` is a deleted `tessera.db` link.
 
-    The default store is a file in the git directory, and `tessera.db` is a symbolic link to that file. If
-    `location` names the link and only the link is missing, return the file's path. Otherwise return
-    `location`.
+    `tessera.db` is normally a symbolic link to a file in the git directory, and `git clean` can delete the
+    link. This function does not restore it.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     is_link = "://" not in location and Path(location).parent.resolve() / Path(location).name == link
@@ -34,8 +33,9 @@ def find(checkout: Checkout, location: str) -> str:
 def link_if_default(checkout: Checkout, location: str, say: Callable[[str], object]) -> str:
     """Create or restore `tessera.db` as a symbolic link to the default store in the git directory.
 
-    Return the store's real path, which still works if `git clean` deletes the link. If `location` is not the
-    default store, or `tessera.db` is already a regular file, no link is created and `location` is returned.
+    `location` is the path or URL of the store in use. If that is the default store, return its real path,
+    which still works after `git clean`. Any other store is left alone, including a `tessera.db` that is a
+    regular file, and `location` is returned.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     if "://" in location or Path(location).parent.resolve() / Path(location).name not in (link, file):

@@ -60,9 +60,9 @@ class Drain:
     def is_stuck(self) -> bool:
         """Return True if every remaining task is blocked or depends on a blocked task.
 
-        Some blockers are temporary, such as a failing setup command that the user may fix. A task with such a
-        blocker counts only after it has been retried in this run and 20 seconds have passed. There is no such
-        grace period if all tasks are blocked by failed dependencies.
+        A cause such as a failing setup command may be temporary. So this returns True only once the tasks
+        have been stuck for 20 seconds and each blocked task has been retried in this run. If failed
+        dependencies are the only cause, it returns True immediately.
         """
         now_us = self._runtime.elapsed_us()
         if now_us < self._poll_at_us:
@@ -87,10 +87,10 @@ class Drain:
         return blocked <= self._still_blocked and not self._waits_for_other_queues()
 
     def _only_blocked(self) -> set[str]:
-        """Return the ids of the blocked tasks, but only if there is nothing else to wait for.
+        """Return the ids of the blocked tasks, or an empty set if other tasks can still make progress.
 
-        A task is blocked by, for example, a failing setup command. Return an empty set if any other task can
-        run, or will run once a person answers its question.
+        "Blocked" means held up by a problem such as a failing setup command. A task that waits for a person's
+        answer can still make progress.
         """
         blocked = {
             question.task_id

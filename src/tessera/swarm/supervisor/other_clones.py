@@ -1,7 +1,7 @@
-"""Detect swarms in other clones of the repository that work on the same queues.
+"""Detect other clones of the repository that work on the same queues, so the user can be warned.
 
-Clones exchange their branches only if `push` is set under `[landing]` in `swarm.toml`. Otherwise each clone
-would merge only the tasks that it ran, and none would have all of the work.
+Without `push` under `[landing]` in `swarm.toml`, each clone merges its tasks into its own local branch. The
+work then ends up split between the clones.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) 
 def explanation(locations: Iterable[str]) -> str:
     """Build a warning that other clones of this repository are taking tasks from the same queues.
 
-    Without a shared remote, each clone would end up with only part of the work. `locations` names the other
-    clones.
+    Without a shared remote, each clone merges its tasks locally and never sees the others' work. `locations`
+    names the other clones.
     """
     return (
         f"another clone ({', '.join(sorted(locations))}) is working on the same queues. Without a remote,"

@@ -86,8 +86,11 @@ def web_ui(swarm: Swarm, env: Mapping[str, str]) -> list[str]:
 def needs_wake_service(swarm: Swarm, root: Path, env: Mapping[str, str], runtime: Runtime) -> bool:
     """Return True if this swarm should start the wake service, which sends prompts to idle agents.
 
-    It should if it has interactive agents, no wake service is running yet, and the service would know this
-    repository. The service gets its list of repositories from gita, a multi-repository tool.
+    All of these must hold:
+
+    - The swarm has interactive agents.
+    - No wake service is running yet.
+    - The repository is registered with gita, the multi-repository tool whose list the service uses.
     """
     registry = gita_registry.Registry(gita_registry.registry_path(env), runtime)
     if any(block.live for block in swarm.agents) and registry.name_of(root) is not None:
@@ -122,10 +125,10 @@ def is_own(worker: str, root: Path) -> bool:
 
 
 def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
-    """Return the other `[[agents]]` blocks that share a queue with `block`.
+    """Return the other `[[agents]]` sections whose interrupted tasks the worker for `block` may resume.
 
-    The worker for `block` may claim a task that another block's agent started, and must then resume that
-    conversation. Blocks that set `live` or `command` are excluded, because they cannot resume conversations.
+    These are the sections that share a queue with `block`. Interactive agents and plain commands are left
+    out, and get an empty result themselves.
     """
     if block.live or block.program is None:
         return ()

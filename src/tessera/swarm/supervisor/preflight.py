@@ -65,7 +65,7 @@ class Preflight:
         return not signals.any_arrived()
 
     def _fetch(self) -> str:
-        """Fetch the branch that tasks are merged into, and return the commit from which they will start.
+        """Fetch the target branch, and return the commit on which new tasks will be based.
 
         The branch is created if it does not exist. Without a remote, nothing is fetched.
         """
@@ -78,7 +78,8 @@ class Preflight:
             except GitError as error:
                 raise InvalidRequest(
                     f"cannot fetch {target} from {remote.label}, so no agent was started:\n{error}\n"
-                    f"Check the network and your credentials, or remove `push` from {FILE} to land locally"
+                    f"Check the network and your credentials. To work without a remote, remove `push` from"
+                    f" {FILE}"
                 ) from None
         if repository.create_target():
             self._say(f"created the branch {target}")
@@ -188,9 +189,9 @@ class Preflight:
         target = self._repository.target
         if failure.in_setup:
             raise InvalidRequest(
-                f"no agent was started, because {failure.output}\nFix `setup` under [workspace] in {FILE}."
-                f" The command runs in a fresh worktree of {target}, without your uncommitted or ignored"
-                " files. To include ignored files, list them in the `copy` setting"
+                f"no agent was started: {failure.output}\nFix `setup` under [workspace] in {FILE}."
+                f" The setup command runs in a fresh worktree of {target}, without your uncommitted or"
+                " ignored files. To include ignored files, list them in the `copy` setting"
             )
         shortened = replace(failure, output=last_lines(failure.output, OUTPUT_CHARS_MAX))
         text = "\n".join(filter(None, (shortened.describe(target), self._likely_cause(failure))))

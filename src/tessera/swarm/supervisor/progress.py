@@ -101,10 +101,9 @@ class TaskProgress:
 
 
 class OpenQuestions:
-    """Prints the questions that agents ask without pausing their work.
+    """Polls the store for questions from agents that are still working, and prints them.
 
-    A worker prints a question only if its task stops to wait for the answer. This class polls the store for
-    the other questions.
+    If an agent stops to wait for the answer, its worker prints the question instead.
     """
 
     def __init__(self, store: Tessera, queues: Sequence[str], say: Callable[[str], object]) -> None:
@@ -120,6 +119,7 @@ class OpenQuestions:
                 if (
                     asked.park is None
                     and not blockers.kind_of(asked)
+                    # The worker prints permission requests itself.
                     and not _is_permission(asked)
                     and asked.question_id not in self._reported
                 ):
@@ -132,10 +132,7 @@ class OpenQuestions:
 
 
 def _is_permission(asked: Question) -> bool:
-    """Return True if `asked` is an agent's request for permission or for more budget.
-
-    The worker that asks such a question also prints it.
-    """
+    """Return True if `asked` is an agent's request for permission or for more budget."""
     schemas = (ANSWER_SCHEMA, {"enum": [ALLOW, ALWAYS, REFUSE]})
     return asked.question.startswith("May the agent ") and asked.answer_schema in schemas
 

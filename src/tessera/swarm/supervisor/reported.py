@@ -1,4 +1,4 @@
-"""Load tasks with their pull request and issue details, for the summary that `tessera up` prints last.
+"""Load tasks with their pull request and issue details, for the exit summary of `tessera up`.
 
 These details cost extra queries per task, so the frequently polled `task_status` module leaves them out.
 """
@@ -24,10 +24,10 @@ _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
 
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
-    """Return the user's tasks in a queue, each with its open pull request, if any.
+    """Return the status of the tasks in `queue`, each with its open pull request, if any.
 
-    A failed or cancelled task is reported as `CANCELLED` if its issue was closed or lost the swarm's label.
-    It is reported as `REPLACED` instead if that issue also has a newer task.
+    Some tasks come from an issue tracker. If the issue was closed or unassigned from the swarm, a failed or
+    cancelled task is reported as `CANCELLED`, or as `REPLACED` if the issue has a newer task.
     """
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, map(_issue_and_generation, tasks))))
@@ -51,9 +51,10 @@ def _issue_and_generation(task: UserTask) -> tuple[str, int] | None:
 
 
 def _is_withdrawn(store: Tessera, task: UserTask) -> bool:
-    """Return True if a task's issue was withdrawn and the task has not been retried since.
+    """Return True if `task` came from an issue tracker, and the issue no longer needs work.
 
-    An issue is withdrawn when it is closed, or when it loses the label that assigns it to the swarm.
+    That means the issue was closed, or lost the label that assigns it to the swarm. Return False if the task
+    has been retried since.
     """
     last = task.last
     is_cancelled_landing = last.state == "cancelled" and last.kind == landing_tasks.KIND

@@ -69,9 +69,10 @@ def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
 
 
 def _snapshot(store: Tessera, queue: str, landings: str) -> Snapshot[FoundTask]:
-    """Load all tasks of `queue` and of its merge queue, `landings`.
+    """Load all tasks of `queue`, and all merge tasks of the queue `landings`.
 
-    The snapshot also includes the outcome of each merge task that finished without merging its branch.
+    A merge task can finish without merging, for example by returning the branch for changes. The snapshot
+    includes those outcomes too.
     """
     queues = (queue, landings)
     members = {task.task_id: task for name in queues for task in find_all(store, name)}

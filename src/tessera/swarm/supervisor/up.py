@@ -58,8 +58,8 @@ class RunningSwarm:
 
         `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`.
 
-        Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` configures no
-        remote to push to. Each clone would then get only part of the work.
+        Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` sets no remote
+        through which the clones could share their commits.
         """
         landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
         self._repository = repository
@@ -92,8 +92,9 @@ class RunningSwarm:
 
         With `drain`, also stop when there is nothing left to do.
 
-        Return False if any task is unfinished or has failed. Failures from before this run are ignored,
-        except for the task ids in `listed`. Raise `InvalidRequest` if the preflight checks fail.
+        `listed` holds the ids of the tasks that the user asked this run to do. Return False if any task is
+        unfinished, if a task failed during this run, or if a task in `listed` has failed at any time. Raise
+        `InvalidRequest` if the preflight checks fail.
         """
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
@@ -181,10 +182,10 @@ class RunningSwarm:
         return False
 
     def _has_polled(self) -> bool:
-        """Return True if the forge (such as GitHub) has no more tasks to give and has received all results.
+        """Return True if the swarm is in sync with the forge (such as GitHub), so that `--drain` may exit.
 
-        `--drain` waits for this before it exits. Also return True if there is no forge to poll, or if polling
-        keeps failing.
+        In sync means that the forge's issues have been imported as tasks, and the tasks' results have been
+        posted back. Also return True if there is no forge to poll, or if polling keeps failing.
         """
         queues = self._swarm.queues
         if not self._polls:

@@ -60,8 +60,8 @@ def require_agents_for(tasks: Sequence[PlannedTask], swarm: Swarm) -> None:
         if not any(effect in (block.effect_classes or EFFECT_CLASSES) for block in blocks):
             raise InvalidRequest(
                 f"{task.item.place}: no agent in {FILE} takes tasks of the effect class {effect!r}:"
-                f" {task.item.label}. Add that class to `effect_classes` under [[agents]], or change the"
-                " task's allowed side effects by ending its line with, for example, `effect=write-repo`"
+                f" {task.item.label}. Add {effect!r} to `effect_classes` under [[agents]], or change the"
+                " task's allowed side effects with `effect=` in the task list"
             )
 
 

@@ -36,8 +36,8 @@ def of(context: Context) -> Recorder:
 def attempt(context: Context, secrets: Iterable[str]) -> Iterator[Recorder]:
     """Context manager that records the transcript of a task attempt.
 
-    Leaving the `with` block blocks until the remaining entries are saved. Async code should first call
-    `recording.finish(context)` in a thread, so that the event loop is not blocked.
+    On exit, it waits until the remaining entries are saved. Async code should first call
+    `recording.finish(context)` in a thread, so that this wait does not stall the event loop.
     """
     recorder = _by_attempt[context] = Recorder(context.append_transcript, secrets)
     token = _current.set(recorder)
@@ -58,8 +58,7 @@ def finish(context: Context) -> None:
 def shared_by(contexts: Sequence[Context]) -> Iterator[None]:
     """Context manager that records the same entries in the transcripts of several tasks.
 
-    Inside the `with` block, `current()` writes to the transcript of each task in `contexts`, instead of to
-    the calling attempt's transcript.
+    Everything that is recorded inside the `with` block goes to the tasks in `contexts`, and to no others.
     """
     first, *others = map(of, contexts)
     token = _current.set(first)

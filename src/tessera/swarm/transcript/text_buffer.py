@@ -1,8 +1,7 @@
 """Redact secrets from text that arrives in chunks, and truncate long text in the middle.
 
 A secret is recognized only when it is whole. An incomplete line is therefore held back until the rest
-arrives. When text is truncated, a margin beyond each cut is searched too, to catch a secret that spans the
-cut.
+arrives. Truncation can also split a secret, so the edges of the omitted text are searched too.
 """
 
 from __future__ import annotations
@@ -121,10 +120,10 @@ def _plain(text: str) -> str:
 
 
 def _unread(raw: str, plain: str, start: int) -> str:
-    """Return `plain[start:]`, the text that must stay buffered until more arrives.
+    """Return the text to keep in the buffer after the first `start` characters of `plain` are read.
 
-    `raw` is the text as written, and `plain` is that text without terminal escape sequences. If `raw` ends in
-    the middle of an escape sequence, that fragment is appended to the result.
+    `plain` is `raw` without terminal escape sequences. If `raw` ends in the middle of an escape sequence,
+    that fragment is kept too, so that the next write can complete it.
     """
     _, escape, rest = raw[-100:].rpartition("\x1b")
     is_incomplete = escape and not strip_escapes(f"{escape}{rest}m").endswith("m")

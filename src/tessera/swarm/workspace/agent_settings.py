@@ -1,8 +1,7 @@
 """Carry the user's Claude Code and Codex settings over from their checkout to agents' worktrees.
 
-This covers personal settings and the user's answer to the "trust this directory?" dialog. Agent programs look
-these up by parent directory and by git repository. A worktree is in another directory and belongs to
-Tessera's private clone, so it would not get them. The user's own files are never modified.
+This covers personal settings and the user's answer to the "trust this directory?" dialog. Both are tied to
+the checkout's path or git repository, and a worktree shares neither. The user's own files are never modified.
 """
 
 from __future__ import annotations
@@ -36,8 +35,8 @@ _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared
 def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[str]:
     """Return the arguments that make an agent program trust `worktree` as much as the user's checkout.
 
-    Only Codex has such arguments. Its trust level for the checkout is read from the user's Codex settings.
-    For other agent programs the list is empty, so Claude Code asks once for each worktree.
+    Only Codex has such arguments, so the list is empty for other programs. The checkout's trust level is read
+    from the user's Codex settings.
     """
     level = _codex_trust_level(checkout) if program == CODEX.name else None
     if level is None:
@@ -47,10 +46,10 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
 
 
 def copy(repository: Repository, worktree: Worktree) -> None:
-    """Copy the user's untracked Claude Code settings into a worktree, and keep them out of commits.
+    """Make the user's untracked Claude Code settings apply in `worktree`.
 
-    `CLAUDE.md` and `.mcp.json` are the exception: they are copied to Tessera's state directory. That
-    directory contains all worktrees, and Claude Code searches parent directories for these two files.
+    Most files are copied into the worktree, where git ignores them. `CLAUDE.md` and `.mcp.json` are copied to
+    a parent directory of all worktrees, where Claude Code also looks for them.
     """
     checkout, state = repository.checkout, repository.clone.state
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
@@ -114,8 +113,8 @@ def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any
 def _instructions(root: Path, state: Path, tracked: set[str]) -> Iterator[bytes]:
     """Yield the text of each `CLAUDE.md` that applies in the user's checkout but not in a worktree.
 
-    These are the files in the parent directories of the checkout `root`, from the top down, followed by the
-    untracked files in `root` itself.
+    Those in the parent directories of the checkout `root` come first, from the top down. One in `root` itself
+    is included only if git does not track it.
     """
     for directory in (*reversed(root.parents), root):
         if state.is_relative_to(directory) or directory == Path.home():

@@ -22,10 +22,11 @@ _TOP_LEVEL: Final = re.compile(r"'\w+': '([^']+)'")
 
 
 def environment(root: Path, worktree: Path | str, env: Mapping[str, str]) -> dict[str, str]:
-    """Return a `PYTHONPATH` that makes Python import the project from `worktree` instead of from `root`.
+    """Return the environment variables that make Python import the project from `worktree`.
 
-    Editable installs are looked for in `root`'s `.venv` and `venv`, and in the `python3` on `env["PATH"]`.
-    The result is `{}` if there are none.
+    This overrides a `pip install -e` of the checkout `root` by setting `PYTHONPATH`. Such an install is
+    looked for in `root`'s `.venv` and `venv`, and in the `python3` on `env["PATH"]`. Return `{}` if there is
+    none.
     """
     prefixes = [root / name for name in _USUAL_ENVIRONMENTS]
     if python := shutil.which("python3", path=env.get("PATH")):

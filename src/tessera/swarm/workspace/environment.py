@@ -52,9 +52,10 @@ def expand(value: str, env: Mapping[str, str]) -> str:
 
 
 def _deactivate_python(env: dict[str, str], root: Path) -> None:
-    """Deactivate the user's Python environment in `env`, so that `pip install` cannot modify it.
+    """Remove the user's active virtualenv from `env`, so that agents do not install packages into it.
 
-    A conda environment is deactivated only if it is inside the checkout or has the project installed.
+    A conda environment is removed too if it belongs to this project: it is inside the checkout `root`, or has
+    the project installed.
     """
     for variable in ("VIRTUAL_ENV", "CONDA_PREFIX"):
         if not env.get(variable):

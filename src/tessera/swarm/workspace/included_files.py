@@ -83,10 +83,9 @@ def _private_paths(root: Path) -> tuple[str, ...]:
 
 
 def _select(checkout: Checkout, patterns: list[str], private: tuple[str, ...]) -> dict[str, str]:
-    """Return the checkout's ignored files that match `patterns`.
+    """Find the checkout's ignored files that match `patterns`.
 
-    Each file maps to the path that git reports as ignored: either the file itself or a directory that
-    contains it.
+    Return a dict from each file to the ignored path that covers it, such as `{"build/app.cfg": "build/"}`.
     """
     # Unlike `ls-files`, this lists a directory only if an ignore rule matches the directory itself.
     status = checkout.git.fields(

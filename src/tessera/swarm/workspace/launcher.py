@@ -129,8 +129,8 @@ class Launcher:
     ) -> CommandResult:
         """Run a command to its end, and then terminate the processes that it left running.
 
-        Other processes in the worktree, such as a live agent, are not affected. The command and its output
-        are recorded in the calling attempt's transcript.
+        Other processes in the worktree, such as an interactive agent, are not affected. The command and its
+        output are recorded in the current task's transcript.
 
         Args:
             command: A shell command, or a program with its arguments. A program that cannot start gets exit
@@ -198,10 +198,10 @@ class Launcher:
         return dict(env)
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Return which of a setup command's leftover processes to track as servers. By default, all of them.
+        """Return the background processes to track after a setup command, such as a database server.
 
-        Each process is a `PID:START` string (process id and start time). Subclasses override this to leave
-        out their own helper processes.
+        `identities` lists what the command left running, as `PID:START` strings (process id and start time).
+        This returns all of them. Subclasses leave out their own helper processes.
         """
         return tuple(identities)
 

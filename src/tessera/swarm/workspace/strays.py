@@ -1,7 +1,7 @@
 """Find and terminate the processes that commands in a worktree have left running.
 
-A daemon leaves its process group but keeps its environment. Processes are therefore found by environment
-variables that every command in a worktree inherits.
+Killing a command's process group is not enough, because daemons detach from it. Processes are instead found
+by environment variables that every command in a worktree inherits.
 
 A process's "identity" is the string `PID:START`. The start time distinguishes it from a later process with
 the same id.
@@ -49,8 +49,8 @@ def marks(worktree: Path | str) -> dict[str, str]:
 def in_scope(worktree: Path, scope: str) -> list[str]:
     """Return a worktree's processes whose `TESSERA_WORKTREE_SCOPE` variable equals `scope`.
 
-    The variable identifies the command that started a process: `SERVERS` for the setup command, or a unique
-    id for a run of another command. Each process is returned as `PID:START` (id and start time).
+    Each run of a command normally has its own scope. Background processes that should keep running share the
+    scope "servers". Each process is returned as `PID:START` (id and start time).
     """
     return _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) == scope)
 
@@ -121,7 +121,7 @@ def identity_of(pid: int) -> str:
 
 
 def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
-    """Return the processes whose environment has `TESSERA_WORKTREE` and satisfies `matches`.
+    """Return the processes that were started in a worktree and for which `matches(environ)` is True.
 
     Each is returned as a `PID:START` string (process id and start time).
     """
@@ -130,9 +130,9 @@ def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
 
 
 def _environments() -> Iterator[tuple[int, Mapping[str, str]]]:
-    """Yield the id and environment of each of this user's processes that might belong to a worktree.
+    """Yield the id and environment of this user's other processes.
 
-    The current process is skipped.
+    On Linux, processes without the `TESSERA_WORKTREE` variable are skipped for speed.
     """
     for pid in filter(_may_be_marked, psutil.pids()):
         with suppress(psutil.Error, OSError):  # the process has exited, or is not readable

@@ -90,8 +90,8 @@ class Workspaces:
     def adopt_sandbox(self) -> None:
         """Turn the sandbox on if the repository's saved settings now require it.
 
-        Another Tessera process may have enabled the sandbox since `open` was called. This does nothing if
-        `open` was given explicit sandbox settings.
+        Another Tessera process may have enabled the sandbox since this object was created. This does nothing
+        if the object was created with explicit sandbox settings.
         """
         if self._follows_repository and self.sandbox is None:
             self.sandbox = Sandbox.open(choice.last_used(self.repository.clone.state), self._say)
@@ -159,9 +159,9 @@ class Workspaces:
             self.sandbox.backend.release(worktree.path)
 
     def remove(self, worktree: Worktree, message: str) -> None:
-        """Stop a worktree's processes, commit its remaining work with `message`, and delete it.
+        """Delete `worktree`, after stopping its processes and committing any changes with `message`.
 
-        The teardown command runs and the worktree's ports are freed before it is deleted.
+        This also runs the teardown command and frees the worktree's ports.
         """
         self.launcher(worktree).end_processes()
         self.repository.worktrees.remove(worktree, message, lambda: self.release(worktree))

@@ -24,7 +24,7 @@ _WITHDRAWN: Final = "Tessera (no longer needed)"  # the author of an answer that
 
 
 class Approvals:
-    """Asks a person whether agents may keep working after a spent budget or repeated failures.
+    """Asks a person whether agents may continue when they exceed a budget or keep failing.
 
     Workers that need the same approval share one question.
     """
@@ -43,13 +43,12 @@ class Approvals:
                 store.define_queue(QUEUE)
 
     def is_allowed(self, task_id: str, text: str, queue: str | None = None, day: str | None = None) -> bool:
-        """Ask a person the question `text`, unless it was already asked. Return True if they approved.
+        """Poll for a person's approval, posting the question `text` on the first call.
 
-        This does not wait for the answer.
+        Return True once they have approved, and False until then.
 
         Args:
-            task_id: An id for the placeholder task that is created to ask the question. Calls with the same
-                id share one question.
+            task_id: Identifies the question. Only tasks can ask questions, so a task with this id is created.
             text: The question.
             queue: If given, ask only if this queue has ready tasks.
             day: If given (`YYYY-MM-DD`), withdraw the question when this UTC day ends.
@@ -91,8 +90,8 @@ class Approvals:
     def _process_queue(self) -> None:
         """Post the new approval questions, and clean up the answered ones.
 
-        Only a task can ask a question, so each question has a placeholder task in the `agent-limits` queue. A
-        new placeholder is claimed to ask its question, and claimed again to complete it after the answer.
+        Each question has a placeholder task in the `agent-limits` queue. This method makes new placeholders
+        wait for an answer, and completes the answered ones.
         """
         while lease := self._store.claim(QUEUE, self.worker, [_KIND]):
             if lease.inputs:

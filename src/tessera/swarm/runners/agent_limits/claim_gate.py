@@ -94,11 +94,10 @@ class AgentLimits:
         return [budget.queue for budget in available]
 
     def _close_obsolete_questions(self, budget: QueueBudget) -> None:
-        """Withdraw "May the agents continue?" questions that no longer need an answer.
+        """Withdraw old "May the agents continue?" questions that no longer need an answer.
 
-        Called once per queue after the worker starts, as soon as `budget` is found not to be used up. It
-        withdraws the questions about that budget, and any that this worker's previous run asked about
-        repeated failures.
+        This covers all questions about `budget`, and this worker's questions about repeated failures. Call it
+        only while spending is within `budget`.
         """
         worker = self._approvals.worker
         self._approvals.close(

@@ -51,8 +51,8 @@ class FailureStreak:
     def blocks_claims(self) -> bool:
         """Return True if the worker must not claim tasks now, because too many have failed in a row.
 
-        After a few failures the worker backs off briefly. After more, this asks a person whether to continue,
-        and returns True until they agree.
+        After 3 failures the worker backs off briefly. After 5 failures, this method posts a question that
+        asks a person whether to continue, and returns True until they agree.
         """
         if self._question is not None:
             text = (

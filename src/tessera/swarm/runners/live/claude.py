@@ -90,10 +90,7 @@ def _add_events(line: Any, events: Events) -> None:
 
 
 def _add_result(call: object, result: Any, is_error: bool, events: Events) -> None:
-    """Add a tool call's result to `events`, with the exit code if the result's text starts with one.
-
-    Claude Code reports only non-zero exit codes.
-    """
+    """Add a tool call's result to `events`. For a failed command, also parse its exit code."""
     if is_error and isinstance(result, str) and (code := _EXIT_CODE.match(result)):
         events.add_result(call, result[code.end() :], int(code[1]))
     else:

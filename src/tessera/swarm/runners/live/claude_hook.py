@@ -1,7 +1,7 @@
-"""The `PermissionRequest` hook of a live Claude Code session.
+"""The `PermissionRequest` hook for Claude Code when it runs as an interactive agent.
 
-It approves requests that match the `allow` rules and leaves all others to the user. Its arguments are the
-session's worktree, followed by the rules.
+It approves requests that match the `allow` rules from `swarm.toml`, and leaves all others to the user. Its
+arguments are the agent's worktree, followed by the rules.
 """
 
 from __future__ import annotations

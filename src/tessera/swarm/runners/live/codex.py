@@ -1,6 +1,6 @@
-"""Read the activity of an interactive Codex session from its transcript.
+"""Read the activity of an interactive Codex session from its transcript and terminal title.
 
-The terminal's title shows whether Codex is waiting for the user's approval.
+The title is used only to detect that Codex is waiting for the user's approval.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Codex:
     def read(self, session: Session, screen: Screen, activity: Activity) -> None:
         """Update `activity` from the new lines of Codex's transcript.
 
-        Codex creates the transcript with the first message. Until then, the status is "unknown".
+        The transcript does not exist until the first message is sent. Until then, the status is "unknown".
         """
         name = session.session_id
         path = self._paths[name] = self._paths.get(name) or codex.transcript(Path(session.home), name)

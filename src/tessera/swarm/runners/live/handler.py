@@ -59,7 +59,8 @@ class LiveHandler(TaskHandler):
     async def may_claim(self) -> float | list[str]:
         """Return the queues from which a task may be claimed, or the seconds to wait before the next call.
 
-        The agent can take a task only when it is idle. If it is not running yet, this starts it in tmux.
+        This also starts the worker's interactive agent in tmux if necessary. No task may be claimed until
+        that agent is idle.
         """
         if not self._session.terminal.is_running:
             await self._start()
@@ -72,8 +73,8 @@ class LiveHandler(TaskHandler):
     async def _start(self) -> None:
         """Start the agent program in its terminal.
 
-        If the program exited during its previous start-up, raise `InvalidRequest` instead of restarting it in
-        a loop.
+        Raise `InvalidRequest` if the previous start failed, so that a broken program is not restarted
+        forever.
         """
         session = self._session
         if self._starting_since_us is not None:
@@ -101,10 +102,9 @@ class LiveHandler(TaskHandler):
         return any(self._store.backlog(queue).ready for queue in queues)
 
     def _is_free(self) -> bool:
-        """Check that the interactive agent can take a task, and tell the user if it needs their help.
+        """Return True if the interactive agent is idle and its worktree has no uncommitted changes.
 
-        Return True if the agent is idle and its worktree is clean. The user may have to log in, for example,
-        or commit changes that they made through the agent between tasks.
+        If the user must do something first, such as log in or commit those changes, notify them.
         """
         session, now_us = self._session, self._settings.runtime.elapsed_us()
         status = session.poll(search=True).status

@@ -1,8 +1,7 @@
 """Connect to a running agent program, to read its activity and send it prompts.
 
-This code trusts the agent program's files and connects to the sockets named in them. It must therefore have
-no more permissions than the agent: if the agent is sandboxed, this code runs in the sandbox too (see
-`relay.py`).
+This code connects to sockets that are named in the agent program's files, and an agent can forge those files.
+So if the agent is sandboxed, this code must run in the same sandbox (see `relay.py`).
 """
 
 from __future__ import annotations
@@ -32,8 +31,8 @@ class Inbox:
     def __init__(self, program: str, output: Path, ancestor: int) -> None:
         """Create a connection to the agent program named `program`, such as "claude".
 
-        `output` is the directory where the program writes status files. `ancestor` is the id of the process
-        under which the program runs, which distinguishes it from the user's other instances.
+        `output` is the directory where the program writes status files. Only an instance that descends from
+        the process id `ancestor` is used, because the user may be running others.
         """
         self._program = PROGRAMS[program]
         self._reader = READERS[program](output)
@@ -42,10 +41,9 @@ class Inbox:
         self._conversation: Session | None = None
 
     def poll(self, screen: Screen, search: bool) -> Activity:
-        """Return the agent's current activity.
+        """Return the agent's activity in its current conversation.
 
-        If `search` is True, first look up the current conversation again, in case the user has started a new
-        one.
+        Pass `search=True` to check first whether the user has switched to a new conversation.
         """
         if search or self._conversation is None:
             self._conversation = self._find_conversation()

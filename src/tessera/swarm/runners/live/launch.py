@@ -118,19 +118,19 @@ def _codex(options: LaunchOptions) -> Command:
 
 
 def _codex_in_sandbox(worktree: Path, mode: str | None) -> list[str]:
-    """Return Codex's options for running in Tessera's sandbox, where it need not ask for approval.
+    """Return the options for running Codex in Tessera's sandbox, with approval prompts turned off.
 
-    `worktree` is marked as trusted. Codex's own sandbox is set to `mode`, or turned off if `mode` is None.
+    `worktree` is marked as trusted. Codex also has a built-in sandbox, which is set to `mode`, or turned off
+    if `mode` is None.
     """
     trust = f'projects={{{json.dumps(str(worktree), ensure_ascii=False)} = {{trust_level = "trusted"}}}}'
     return ["--sandbox", mode or "danger-full-access", "--ask-for-approval", "never", "--config", trust]
 
 
 def fork_options(program: str, worktree: Path) -> list[str]:
-    """Return extra options for opening a copy (fork) of an agent's conversation in Tessera's sandbox.
+    """Return the extra options that `program` needs to open a copied conversation in Tessera's sandbox.
 
-    For Codex, the options turn off its built-in sandbox and approval prompts. Other programs get an empty
-    list.
+    Only Codex needs any. They turn off Codex's approval prompts and its own built-in sandbox.
     """
     return _codex_in_sandbox(worktree, None) if program == CODEX.name else []
 

@@ -30,10 +30,10 @@ _Name = Annotated[str, Meta(max_length=200)]
 
 
 class Poll(Struct, frozen=True, tag=True):
-    """The worker's request for a sandboxed agent's current activity. The response is a `Report`.
+    """A request from the worker to its helper process in the sandbox, for the agent's activity.
 
-    The agent's status depends partly on what its terminal shows. Code in the sandbox cannot read the
-    terminal, so the worker sends those details with the request.
+    The response is a `Report`. The helper needs the terminal's state but cannot read it, so the worker
+    supplies it in the `screen_*` fields.
     """
 
     search: bool
@@ -62,8 +62,8 @@ class Deliver(Struct, frozen=True, tag=True):
 class Report(Struct, frozen=True):
     """A sandboxed agent's status, messages and usage, sent from the sandbox to the worker.
 
-    The agent could forge a report, so the names, token counts and cost have limits that protect the worker
-    and the store.
+    The agent could forge a report. Fields that the worker stores, such as `model` and `usd`, therefore have
+    size limits.
     """
 
     status: Status

@@ -1,8 +1,10 @@
-"""The worker's connection to the relay, a helper process in an interactive agent's sandbox.
+"""The worker's connection to the relay, which passes messages to and from a sandboxed agent.
 
-The agent is not trusted. The worker listens and the relay connects, so that the agent cannot redirect the
-worker by replacing the socket. A malicious agent could control the relay, so every response is validated and
-limited in size and time.
+The relay runs inside the sandbox, where a malicious agent could take it over. Every response is therefore
+validated and limited in size and time.
+
+The worker is the side that listens. If it connected instead, the agent could replace the socket with a link
+and make the worker connect to something outside the sandbox.
 """
 
 from __future__ import annotations
@@ -37,9 +39,9 @@ class RelayError(Exception):
 
 
 class RelayClient:
-    """Reads a sandboxed agent's activity and sends it prompts, through a relay process in the sandbox.
+    """A client for monitoring and prompting a sandboxed agent, through a helper process in the sandbox.
 
-    It has the same methods as `Inbox`. Call `close` when done.
+    Call `close` when done.
     """
 
     def __init__(self, address: Path, runtime: Runtime) -> None:
@@ -118,8 +120,11 @@ class RelayClient:
         line = bytearray()
         while not line.endswith(b"\n"):
             if len(line) > RESPONSE_BYTES_MAX or self._runtime.elapsed_us() > deadline_us:
-                raise OSError("the response from the sandbox was too slow or too large")
+                raise OSError(
+                    f"the sandboxed agent's helper process took more than {RESPONSE_SECONDS:g} seconds to"
+                    f" respond, or sent more than {RESPONSE_BYTES_MAX // 2**20} MiB"
+                )
             if not (data := connection.recv(2**16)):
-                raise OSError("Tessera's helper process in the sandbox has exited")
+                raise OSError("the process that passes messages to and from the agent has exited")
             line += data
         return line

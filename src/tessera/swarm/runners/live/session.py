@@ -78,7 +78,8 @@ class LiveSession:
         self.name = name_of(spec.name.partition("@")[0])
         if any(entry.name == self.name for entry in listing.entries(repository.root)):
             raise InvalidRequest(
-                f"a live session named {self.name} is already running: choose another --worker"
+                f"an interactive agent named {self.name} is already running: pass a different name with"
+                " --worker"
             )
         self.worktree = Worktree(repository.clone, listing.WORKTREE + self.name)
         self.activity = Activity()
@@ -137,10 +138,10 @@ class LiveSession:
             raise InvalidRequest(f"cannot start {self.program}: {error}") from error
 
     def commands(self) -> set[str]:
-        """Return ids for the running processes that a sandboxed agent has started as shell commands.
+        """Return ids for the shell commands that a sandboxed agent still has running.
 
-        They are recognized by having detached from the terminal with `setsid`. Other processes, such as MCP
-        servers, are not included. Without a sandbox, the result is empty.
+        A process counts as a shell command if it has called `setsid`, which leaves out MCP servers. Agents
+        without a sandbox are not tracked, so their result is empty.
         """
         return strays.detached_from(self.terminal.pid) if self._options.is_sandboxed else set()
 

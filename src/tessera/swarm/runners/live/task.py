@@ -86,9 +86,9 @@ class LiveTask:
         return message
 
     def end(self, *, is_finished: bool) -> None:
-        """Record the task's tokens and cost, and stop the agent program if it may still be working.
+        """Record the task's tokens and cost, and stop the agent program if it was interrupted mid-task.
 
-        The program keeps running if the task is finished, or if the agent reported an error and is now idle.
+        If the agent finished the task, or is idle after an error, the program stays open for the next task.
         """
         activity, self._session.on_event = self._session.activity, None
         if self._wake is None:
@@ -99,10 +99,10 @@ class LiveTask:
         self._close_question("The session no longer has the task.")
 
     async def _deliver_answers(self) -> None:
-        """Send the user's pending answers to the agent. If that fails, keep them for the next poll.
+        """Send the user's answers to the agent that asked for them. On failure, keep them for the next poll.
 
-        Codex accepts prompts from Tessera only in a conversation that already has a message. If the user has
-        just started an empty conversation, they are asked to type something first.
+        Codex accepts nothing from Tessera while its conversation is empty. In that case, this asks the user
+        to type a first message.
         """
         if self._session.activity.status != "unknown":
             if await self._send("\n".join(self._undelivered_answers)):
@@ -147,7 +147,10 @@ class LiveTask:
         """Report progress, usage and stalls. Return the agent's final message if the task is over."""
         terminal = self._session.terminal
         if not terminal.is_running:
-            raise ProgramError(f"the session has exited: {terminal.last_lines(SCREEN_LINES)}")
+            raise ProgramError(
+                "the interactive agent exited before it finished the task. Its screen showed:"
+                f" {terminal.last_lines(SCREEN_LINES)}"
+            )
         activity = self._session.poll()
         status, tool, error = activity.status, activity.last_tool, activity.error
         if status == "unknown" and self._open_question is not None:  # a new conversation is not an answer

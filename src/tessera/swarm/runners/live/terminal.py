@@ -97,8 +97,9 @@ class Terminal:
         pid = self._tmux("new-session", *options, "env", "-i", "/bin/sh", str(script))
         if not pid.isdigit():
             raise InvalidRequest(
-                f"tmux did not start: a live session needs version 3.2 or newer, and the path {self.socket}"
-                " must not be longer than 100 bytes"
+                "tmux did not start. Check that `tmux -V` shows version 3.2 or newer. If the socket path"
+                f" {self.socket} is longer than 100 bytes, set TMPDIR (with a sandbox, XDG_STATE_HOME) to a"
+                " shorter directory"
             )
         self.pid = int(pid)
         self._start_time = started(self.pid)

@@ -94,7 +94,7 @@ class Asker:
         return decision
 
     def was_just_answered(self) -> bool:
-        """Return True if a person has answered the pending permission request since `decide` timed out.
+        """Return True if a person has now answered the permission request that timed out.
 
         This makes a blocking query to the store.
         """
@@ -140,13 +140,13 @@ class Asker:
         return None
 
     def _open_question(self, request: Request) -> Question:
-        """Ask a person about `request`, and return the question.
+        """Ask a person whether to grant an agent's permission `request`, and return the question.
 
         If the task already has the same question open, for example from a worker that was killed, reuse it.
-        An incompletely described request always gets a new question.
         """
         store, task_id = self._context.store, self._context.lease.task_id
         for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
+            # If the description is incomplete, the same text may stand for a different action.
             if request.is_complete and question.question == request.question:
                 return question
         recording.of(self._context).flush()  # so that the question follows what has led to it

@@ -1,8 +1,8 @@
-"""Split a shell command line into its simple commands and redirections.
+"""Split a shell command line into its simple commands and redirections, using tree-sitter.
 
-The tree-sitter grammar is made for editors, so it tolerates errors and differs from real shells in places:
-for example, it skips a carriage return and ends a here-document at an indented delimiter. Its tree is
-therefore accepted only if every word, and all text between words, has a form that sh, bash and zsh agree on.
+The tree-sitter parser is made for editors, so it tolerates errors and sometimes disagrees with real shells.
+For example, it skips carriage returns. This module therefore accepts only syntax that sh, bash and zsh all
+read the same way.
 """
 
 from __future__ import annotations
@@ -138,7 +138,7 @@ def _redirection(text: str) -> Iterator[Redirection]:
 
 
 def _here_document(node: Node, source: bytes) -> Iterator[Command | Redirection]:
-    """Yield the redirections that follow a here-document's `<<'END'` on the same line.
+    """Check a here-document, and yield its other redirections, such as `>out` in `cat <<'END' >out`.
 
     Raise `Unsupported` if the delimiter is not quoted, because the document's text could then run commands
     through `$(...)`.

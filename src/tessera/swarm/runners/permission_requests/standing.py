@@ -1,7 +1,8 @@
 """Standing approvals: answering "always" to a permission request also allows it in later tasks.
 
-A standing approval covers one queue. It lasts until the user revokes it or the task that asked is deleted. An
-answer cannot be changed, so a revocation is stored as a note on that task.
+A standing approval covers one queue. It lasts until the user revokes it or the task that asked is deleted.
+
+The stored answer is the approval, and answers cannot be changed. Revoking therefore adds a note to the task.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def revoke(store: Tessera, question_id: str) -> list[Question]:
     if decision_of(given) != ALWAYS:
         raise InvalidRequest(
             f'nothing to revoke: question {question_id} was not answered with "{ALWAYS}".'
-            " `tessera questions always` lists the answers that can be revoked"
+            " To list the approvals that you can revoke, run `tessera questions always`"
         )
     revoked = granted(store, given.queue, given.question)
     for question in revoked:

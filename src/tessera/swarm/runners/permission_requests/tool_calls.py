@@ -35,7 +35,7 @@ _CODEX_EDIT_TITLE: Final = "Edit files"
 class ToolCall(Struct):
     """The details of an agent's tool call, accumulated from the agent program's messages.
 
-    They must be accumulated because a permission request may contain only the call's id.
+    A later permission request may give only the call's id, so these details are kept to describe the call.
     """
 
     kind: str = "other"
@@ -69,10 +69,9 @@ class ToolCall(Struct):
             self.allowed = request
 
     def is_allowed(self, request: Request) -> bool:
-        """Return True if the same request was already allowed for this tool call.
+        """Return True if `request` repeats a request that was already allowed for this tool call.
 
-        opencode can ask twice about one action: first for access to its directory, then for the action
-        itself.
+        opencode can ask twice about one action, and the user should have to answer only once.
         """
         return self.allowed is not None and self.allowed.key == request.key
 

@@ -8,8 +8,8 @@ because Landlock has no PID namespace. To prevent that, a command runs as a chai
    reaper kills them.
 3. The reaper's child rejoins the group and runs the command. Only this process is sandboxed.
 
-Background processes, such as a server, may outlive a command that exits normally. In that case the original
-process leaves a fork of itself in the group, and the reaper waits for that fork to die instead.
+A command that exits normally may have started background processes, such as a server. To keep them alive, the
+original process forks before it exits. The reaper then kills them only when that fork dies.
 """
 
 import os
@@ -75,8 +75,13 @@ def _exit_like_command(reaper: int, reports: int) -> None:
 def _supervise(command: int, lifeline: int, report: int, listener: int | None) -> None:
     """Reap the sandboxed command's processes until they have all exited.
 
-    Return early if this process's parent dies (which closes the `lifeline` pipe), or 2 seconds after SIGTERM.
-    The caller then kills the remaining processes.
+    Return early, without killing them, if the `lifeline` pipe closes or 2 seconds after SIGTERM.
+
+    Args:
+        command: The command's process id.
+        lifeline: A pipe that closes when this process's parent dies.
+        report: A pipe that receives the command's exit code.
+        listener: A seccomp descriptor on which requests to open a terminal arrive, if any.
     """
     signals, wakeup = os.pipe2(os.O_NONBLOCK)
     os.closerange(0, 3)
@@ -116,15 +121,14 @@ def _reap(command: int, report: int) -> bool:
 def _kill_descendants() -> None:
     """Kill all descendants of this process, one generation at a time.
 
-    This process is a subreaper, so the children of a killed child become its own children. Only direct
-    children are signalled. A grandchild's process id could be reused at any moment, so the signal might hit
-    an unrelated process.
+    This process must be a subreaper, so that it adopts the children of each child that it kills.
     """
     while True:
         try:
             os.waitpid(-1, os.WNOHANG)
         except ChildProcessError:
             return
+        # Signal only direct children, whose ids cannot be reused until this process reaps them.
         children = [int(name) for name in os.listdir("/proc") if name.isdigit() and _is_child(name)]
         for child in children:
             os.kill(child, signal.SIGKILL)

@@ -3,8 +3,8 @@
 Landlock rules are too coarse for this: allowing /dev/pts would let a command read what the user types in any
 terminal. So /dev/pts stays denied, and a seccomp filter intercepts the `open` calls that `openpty` makes.
 
-If the process holds the terminal's master side, a supervisor outside the sandbox (`reaper.py`) opens the
-terminal for it. All other calls are left to Landlock, so evading the filter gains nothing.
+A supervisor outside the sandbox (`reaper.py`) checks that the process created the terminal, and then opens
+the terminal for it. A process that evades the filter is simply denied by Landlock.
 """
 
 import ctypes
@@ -60,10 +60,10 @@ def listen() -> int | None:
 
 
 def serve(listener: int) -> None:
-    """Respond to one `open` system call that the seccomp filter `listener` has intercepted.
+    """Respond to one intercepted `open` system call, read from the seccomp descriptor `listener`.
 
-    If the sandboxed process is opening a pseudo-terminal that it created, open the terminal on its behalf.
-    Otherwise let the system call proceed, subject to Landlock.
+    Landlock denies all pseudo-terminals. So if the sandboxed process is opening one that it created, open the
+    terminal on its behalf. Let any other call proceed, subject to Landlock.
     """
     buffer = ctypes.create_string_buffer(_NOTIFICATION.size)
     try:
@@ -79,7 +79,7 @@ def serve(listener: int) -> None:
 def _open_for(listener: int, request: int, thread: int, path_address: int, flags: int) -> bool:
     """Open a pseudo-terminal on behalf of the sandboxed `thread`. Return True on success.
 
-    The thread must already hold the terminal's master side. For any other terminal or file, return False.
+    Return False unless the requested path is a pseudo-terminal whose master side the thread holds.
     """
     try:
         with open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:
