@@ -69,8 +69,8 @@ def pick(choices: Sequence[Choice], retries: int, paused_accounts: Collection[st
     The first attempt gets `choices[0]`, the first retry gets `choices[1]`, and so on. Once the list runs out,
     every retry gets the last entry.
 
-    If that entry's LLM provider account is paused, the later entries are tried, then the earlier ones. Return
-    None if every account is paused.
+    If the selected entry's LLM provider account is paused, the later entries are tried, then the earlier
+    ones. Return None if every account is paused.
     """
     start = min(retries, len(choices) - 1)
     in_order = (*choices[start:], *choices[:start])
