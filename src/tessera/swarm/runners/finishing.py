@@ -119,9 +119,8 @@ def _reject_copied_files(worktree: Worktree, base: str) -> None:
         options = ("-z", "--format=", "--name-only", "--no-renames", "--diff-filter=A", "-c")
         if added := copied.intersection(worktree.git.fields("log", *options, f"{base}..HEAD", "--")):
             raise Rejected(
-                "the change adds local files that may contain secrets and must not be committed:"
-                f" {_listed(added)}."
-                " Take them out of the change with `git rm --cached`"
+                "the change adds files that may contain secrets, which Tessera copied from the user's"
+                f" checkout: {_listed(added)}. Take them out of the change with `git rm --cached`"
             )
 
 
