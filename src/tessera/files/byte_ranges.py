@@ -51,7 +51,9 @@ def header_for(start: int | None, stop: int | None) -> str | None:
     if start < 0 and stop is None:
         return f"bytes={start}"
     if start < 0 or (stop is not None and stop <= start):
-        raise ValueError("`stop` must be greater than `start`; if `start` is negative, omit `stop`")
+        raise ValueError(
+            f"invalid byte range (start={start}, stop={stop}): use 0 <= start < stop, or omit `stop`"
+        )
     return f"bytes={start}-" if stop is None else f"bytes={start}-{stop - 1}"
 
 

@@ -17,8 +17,8 @@ OCTETS = names.OCTETS
 class PutBlob(Model, frozen=True):
     """A request to store a blob. The content is sent separately.
 
-    If `for_object` is true, the blob may be deleted once no file in a bucket refers to it. Imports set this
-    flag when they load the content of such files.
+    Set `for_object` if the blob is the content of a file in a bucket, as `tessera import` does. The blob may
+    then be deleted once no file uses it.
     """
 
     for_object: bool = False
@@ -44,10 +44,11 @@ class Blob(Answer, frozen=True):
 
 
 class Content(Answer, frozen=True):
-    """The verified content of a blob or object, or a byte range of it.
+    """Downloaded content, whole or in part, that has been verified against its hash.
 
-    `pieces` holds `length` bytes starting at offset `first`, and `size` is the total size. For a blob,
-    `bucket`, `key`, `version` and `created_at` are null.
+    `pieces` holds `length` bytes starting at offset `first`, and `size` is the total size. `bucket`, `key`,
+    `version` and `created_at` describe an object (a file in a bucket). They are null for a blob, which is
+    identified only by its hash.
     """
 
     sha256: str

@@ -77,8 +77,8 @@ def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str
 class Upload:
     """An upload in progress, with its chunk count, size and running hash.
 
-    `stage_step(chunk)` must return a `VerbStep` whose operation checks the caller's permission and stores
-    that chunk.
+    The constructor takes a function that builds the transaction step for one chunk. That step must check the
+    user's permission and store the chunk.
     """
 
     def __init__(self, stage_step: Callable[[blobs.Chunk], VerbStep]) -> None:
@@ -107,7 +107,7 @@ class Upload:
         return sha256 or self._digest.hexdigest()
 
     def staged(self, sha256: str, damaged: str | None) -> Staged:
-        """Describe the finished upload, so that it can be turned into a blob.
+        """Return the finished upload's id, hash, size and chunk count.
 
         `damaged` is the upload id of a corrupt copy that this upload replaces, if there is one.
         """

@@ -1,8 +1,8 @@
 """Helpers for verifying, publishing and cleaning up blobs within a transaction.
 
-A blob's content is uploaded in chunks, which never change. An unfinished upload is listed in the `uploads`
-table. If it expires there, a background cleanup (`sweep`) deletes its chunks. Publishing turns a finished
-upload into a readable blob and removes it from that table, so its chunks are kept.
+A blob's content is uploaded in chunks, which never change. Publishing turns a finished upload into a readable
+blob. Until then, the upload has an expiry time in the `uploads` table. A background cleanup (`sweep`) deletes
+the chunks of expired uploads.
 
 See docs/decisions/files-and-search.md#uploads-are-staged-in-chunks.
 """
@@ -43,7 +43,7 @@ class Staged(Struct, frozen=True):
 
 
 class Publication(Struct, frozen=True):
-    """The data needed to turn an upload into a blob, read before the transaction's first write.
+    """The data that `publish()` needs to turn an upload into a blob.
 
     `staged` is the uploaded content. `known` is the existing blob with the same hash, if any.
     """
@@ -128,10 +128,10 @@ def chunks_in(size: int) -> int:
 def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_alone: bool) -> None:
     """Turn uploaded chunks into a blob that readers can see.
 
-    If the blob already exists, the upload is discarded, unless it is needed to replace a damaged copy.
-    Background cleanup deletes the unused chunks later.
+    If an intact blob with the same hash exists, the upload is discarded. A damaged blob is replaced.
 
-    If `stands_alone` is False, the blob may be deleted once no file in a bucket refers to it.
+    Pass `stands_alone=False` for the content of a file in a bucket. The blob may then be deleted once no file
+    uses it.
     """
     staged, blob = prepared.staged, prepared.known
     if blob is None:
@@ -159,7 +159,7 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
 def sweep(tx: Transaction, runtime: Runtime) -> int:
     """Delete a few chunks of an expired upload, as part of background maintenance.
 
-    Always returns 0: a maintenance step returns the number of tasks it changed, and this one changes none.
+    Returns the number of tasks changed, which is always 0.
     """
     upload: UploadRow | None = tx.one("upload_left_behind", now=tx.now)
     if upload is None:
@@ -184,8 +184,7 @@ def upload_expired() -> Unavailable:
 def _intact(tx: Transaction, blob: BlobRow, first: int, length: int, kept: list[bytes]) -> bool:
     """Return True if a blob matches its hash.
 
-    Also collect a byte range in the list `kept`. The range starts at offset `first` and is `length` bytes
-    long.
+    Also appends `length` bytes of the blob, starting at offset `first`, to `kept`.
     """
     digest, offset, number = hashlib.sha256(), 0, 0
     while offset < blob.size:

@@ -1,6 +1,6 @@
 """Operations on records: versioned JSON documents that are updated by compare-and-set.
 
-Single writes, batches and concurrent callers all share one implementation, `puts`.
+All writes go through the `puts()` function, which handles one record or many.
 """
 
 from __future__ import annotations
@@ -164,9 +164,10 @@ def _require_record(tx: Transaction, store: str, key: str, version: int | None) 
 def _page(
     tx: Transaction, rows: str, sizes_statement: str, limit: int, **params: object
 ) -> tuple[list[RecordRow], bool]:
-    """Return the rows that fit on a page, and whether more follow.
+    """Return one page of records, and whether more follow.
 
-    Sizes are read first, so that values that do not fit are never loaded.
+    A page holds at most `limit` records and is also capped at `PAGE_BYTES_MAX`. Records that do not fit are
+    never loaded.
     """
     sizes = [row.value for row in tx.all(sizes_statement, limit=limit + 1, **params)]
     number = text_sizes.fitting(sizes[:limit], PAGE_BYTES_MAX)

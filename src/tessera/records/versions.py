@@ -1,7 +1,6 @@
 """Helpers for tracking and writing the versions of records (JSON documents stored by key).
 
-Some record stores are reserved for Tessera, so that callers cannot forge tombstones (the records of dead
-tasks).
+Also checks for reserved record stores, so that callers cannot forge Tessera's own records.
 """
 
 from __future__ import annotations

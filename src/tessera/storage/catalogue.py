@@ -13,11 +13,9 @@ adapt them, matching statements by name:
 - `statements_postgres.sql` and `statements_d1.sql` replace a statement on that database.
 - `locks_postgres.sql` holds SQL that locks the rows which a query is about to read.
 
-There are two ways to write many rows at once:
-
-- A replacement marked `-- rows: as arrays` takes an array of values for each parameter.
-- A shared statement can select from the placeholder table `given_rows`. D1 fills that table from a JSON
-  array. SQLite removes `given_rows j cross join` from the SQL and runs the statement once per row.
+A statement marked `-- rows: as arrays` writes many rows at once. PostgreSQL receives an array for each
+parameter. D1 receives one JSON array, which the SQL reads as the table `given_rows`. SQLite runs the
+statement once per row.
 
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """
@@ -83,6 +81,7 @@ class Dialect(Struct, frozen=True):
     words: tuple[tuple[str, str], ...] = ()  # (old, new) text substitutions
 
 
+# SQLite runs a multi-row write once per row, so it needs no `given_rows` table.
 SQLITE = Dialect(None, "?", (("given_rows j cross join ", ""),))
 # In SQLite, `cross join … on` fixes the join order. PostgreSQL does not accept that syntax, but its
 # connections are configured so that a plain `join` keeps the written order.

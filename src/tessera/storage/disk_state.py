@@ -66,14 +66,11 @@ def trouble(path: str, index: int) -> str | None:
 
 
 def unwritable_reason(path: str) -> str | None:
-    """Return the reason why this user cannot write a store's files, or None if they are writable.
-
-    The check opens the -wal or -shm file if there is one. Opening and closing the main database file would
-    release the locks of this process's SQLite connections.
-    """
+    """Return the reason why this user cannot write a store's files, or None if they are writable."""
     names = [name for name in (f"{path}-wal", f"{path}-shm") if os.path.exists(name)]
     if not all(os.access(name, os.W_OK) for name in (path, *names)):
         return READ_ONLY if os.statvfs(path).f_flag & os.ST_RDONLY else NO_PERMISSION
+    # Prefer the -wal or -shm file: closing the main file would drop this process's SQLite locks on it.
     try:
         os.close(os.open(names[0] if names else path, os.O_RDWR))
     except OSError as error:

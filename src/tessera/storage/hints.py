@@ -67,7 +67,7 @@ Calls = Sequence[tuple[Any, Any]]  # the (caller, request) pairs of one operatio
 
 
 class Hints(Struct, frozen=True):
-    """Rules that tell the PostgreSQL or D1 engine which rows to lock and prefetch for an operation.
+    """Rules for which rows to lock and prefetch for an operation, on PostgreSQL or Cloudflare D1.
 
     Subpackages such as `tessera.queue` each declare the rules for their own operations. A wrong prefetch
     wastes a read but never changes a result.

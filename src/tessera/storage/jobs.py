@@ -95,11 +95,10 @@ def resolve(future: Future[Any] | asyncio.Future[Any], outcome: Any) -> None:
 
 
 def run_grouped(jobs: list[Job], run: Callable[[Job, Verb, tuple[Any, ...]], Any]) -> None:
-    """Run each job with `run(job, verb, args)`, and store the result as the job's outcome.
+    """Run each job by calling `run(job, function, args)`, and store the result in `job.outcome`.
 
-    If several jobs are for the same operation and it has a batch version (`verb.for_many`), `run` is called
-    just once for them, with a list of their arguments. It must return a list of outcomes, or one outcome for
-    all.
+    Jobs with the same function share one call if that function has a batch version. `run` then receives a
+    list of the jobs' arguments. It must return a list of results, or one result for all.
     """
     if len(jobs) == 1:
         (job,) = jobs

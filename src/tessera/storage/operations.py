@@ -17,9 +17,10 @@ from tessera.storage.port import Engine, Verb
 
 
 class VerbStep(Struct, frozen=True):
-    """Yielded by a multi-step operation to run `verb` in a write transaction and get its result.
+    """A request to call the function `verb` in a write transaction, with `ask` as its input.
 
-    The operation resumes once the result is durable, unless `verb` is marked `provisional`.
+    A multi-step operation yields this object and receives the function's result. By default, the result
+    arrives only after the writes are on disk.
     """
 
     verb: Verb
@@ -27,10 +28,9 @@ class VerbStep(Struct, frozen=True):
 
 
 class ReadStep(Struct, frozen=True):
-    """A request to run a read-only transaction.
+    """A request to call the function `verb` in a read-only transaction, with `ask` as its input.
 
-    A multi-step operation yields this object. The engine calls the function `verb` with the arguments `ask`,
-    and sends the result back to the operation.
+    A multi-step operation yields this object and receives the function's result.
     """
 
     verb: Verb
@@ -72,8 +72,9 @@ def run_steps(
 ) -> Answer:
     """Run a multi-transaction operation, written as a generator, in this thread. Return its result.
 
-    For an upload, `take()` must return the next chunk of the content. `rest(seconds)` must sleep, and is
-    needed only if the operation yields a `PauseStep`.
+    Args:
+        take: Returns the next chunk of the request body, if the operation reads one.
+        rest: Sleeps for the given number of seconds. Required if the operation pauses.
     """
 
     def outcome(step: Step) -> Any:

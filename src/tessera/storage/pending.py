@@ -115,17 +115,14 @@ class PendingTransaction(ABC):
 
 
 class RemoteTransaction(PendingTransaction):
-    """The base class for transactions on a remote database (PostgreSQL or Cloudflare D1).
-
-    Unlike on SQLite, each queue's next lease expiry is not cached, because other machines may change it.
-    """
+    """The base class for transactions on a remote database (PostgreSQL or Cloudflare D1)."""
 
     __slots__ = ()
 
     def alarm(self, queue: int, at: int) -> None:
-        """Ignore the notice that `queue` has a deadline, such as a lease expiry, at time `at`.
+        """Do nothing. Remote engines cannot cache deadlines, because other machines may change them.
 
-        Only the SQLite engine caches deadlines. Remote engines query the database for them.
+        On SQLite, this method records that `queue` has a deadline, such as a lease expiry, at time `at`.
         """
 
     nothing_due_before = alarm

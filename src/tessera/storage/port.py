@@ -87,8 +87,7 @@ class Transaction(Protocol):
     def quiet(self, queue: int) -> bool:
         """Return True if the caller can skip checking `queue` for expired leases and due retries.
 
-        The check is unnecessary if the engine knows that nothing is due yet, or if this operation has opted
-        out with `skip_overdue`.
+        That is the case if nothing can be due yet, or if `skip_overdue()` was called for the queue.
         """
 
     def skip_overdue(self, queue: int) -> None:
@@ -106,18 +105,19 @@ class Transaction(Protocol):
     def ready(self, queue: int) -> None:
         """Wake the claims that are waiting on this queue, once the transaction commits.
 
-        `count()` already does this when it records that a task became ready.
+        There is no need to call this after reporting a newly ready task through `count()`.
         """
 
     def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> Any:
-        """Try to run `step` as a second operation in this transaction, and return its result.
+        """Try to run a second operation, `step`, in this transaction. Return its result.
 
         Returns None, with nothing written by `step`, if the engine cannot run it.
 
         Args:
-            step: Sees the current operation's writes. It must read before it writes, and must not raise.
-            exclusive: Set this if `step` could deadlock with concurrent writers. It then runs only on SQLite,
-                which has one writer at a time.
+            step: The function to call. It can see the first operation's writes. It must do all its reads
+                before its own writes, and must not raise.
+            exclusive: True if `step` must be the store's only writer, to avoid deadlocks. Only SQLite can
+                guarantee that.
         """
 
     def after_commit(self, callback: Callable[[], None]) -> None:
@@ -159,10 +159,10 @@ class Engine(Protocol):
 
 
 class LoopWrites(Protocol):
-    """Lets async application code run write operations on a store from its own event loop.
+    """Runs write operations on a store from an async application's event loop.
 
-    Application code may block that loop at any time. An implementation must therefore be able to release its
-    database locks even while the loop is blocked.
+    The application may block the loop at any time. An implementation must not depend on the loop to release
+    database locks, or other writers would be blocked too.
     """
 
     def submit(self, verb: Verb, *args: Any) -> Awaitable[Any]:
@@ -235,10 +235,11 @@ class AsyncEngine(Protocol):
         """Register a callback to run on the loop after each commit that changed something."""
 
     def commit_mark(self) -> object:
-        """Return a value that changes when a commit may have happened without a `watch` notification.
+        """Return a marker for cheaply detecting commits by other processes.
 
-        Comparing two values is cheaper than querying the store for changes by other processes. None means
-        that the engine cannot tell, so the caller must query the store.
+        If the marker differs from the previous one, query the store for changes. None means that the engine
+        has no marker, so the caller must always query. An engine that reports all commits through its `watch`
+        callback may return a constant.
         """
 
     def close(self) -> None:
@@ -246,13 +247,13 @@ class AsyncEngine(Protocol):
 
 
 class Overdue(Exception):
-    """Raised by an operation to have expired leases and due retries processed first.
+    """Raised when an operation cannot run until expired leases or due retries are processed.
 
-    The engine processes them and then reruns the operation. Those changes are kept even if the operation then
-    fails. An operation may raise this only before its first write.
+    Construct it with one or more functions that do the processing. The engine calls them in order and then
+    reruns the operation. Their changes are kept even if the operation fails.
 
-    Each argument is a function that does part of the processing. The engine calls them in order, but may skip
-    the rest if a transaction is rolled back. Each function must cope with having nothing left to do.
+    An operation may raise this only before its first write. After a rollback, the engine may skip the
+    remaining functions. Each function must cope with having nothing left to do.
     """
 
     def __init__(self, settle: OverdueStep, *more: OverdueStep) -> None:

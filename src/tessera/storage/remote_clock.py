@@ -9,10 +9,10 @@ from tessera.core.runtime import Runtime
 
 
 class Clock:
-    """A thread-safe clock that follows the database's clock but never goes backwards.
+    """A thread-safe clock that follows the database's time but never goes backwards.
 
-    If the database's clock steps back slightly, this clock stands still until the database catches up. After
-    a large step back, as in a failover, this clock keeps running from its last value instead.
+    A small backward jump in the database's time pauses this clock until the database catches up. After a
+    large jump, as in a failover, it keeps ticking on its own.
 
     It never returns a time before the latest timestamp in the store.
     """

@@ -220,9 +220,9 @@ class RemoteLoopEngine(_BaseEngine):
         self._backend.listen(on_loop)
 
     def commit_mark(self) -> object:
-        """Return None, which tells the caller to query the store to detect other processes' commits.
+        """Return None, because this engine has no cheap marker that changes with every commit.
 
-        This engine has no cheaper way to detect them, because some commits send no notification.
+        The caller must query the store to detect changes by other processes.
         """
         return None
 

@@ -132,10 +132,10 @@ def directory_of(file: str) -> Path:
 
 
 def move_into_place(name: str, file: str, *, replace: bool) -> None:
-    """Rename the file `name` to `file`, and make the rename durable.
+    """Move a file from the path `name` to the path `file`, and make the move durable.
 
-    The file's contents must already be synced to disk. With `replace=False`, raises `InvalidRequest` if
-    `file` exists, even if it appeared a moment ago.
+    The contents must already be synced to disk. With `replace=False`, raises `InvalidRequest` if the
+    destination exists.
     """
     if replace:
         os.replace(name, file)

@@ -51,17 +51,20 @@ class BaseKeeper:
     def make_topic(self) -> MadeTopic:
         """Create a topic: an ordered message log that workers can post claims to.
 
-        The order of the messages decides who gets a task, so third parties can verify the decision.
+        The order of the messages decides which worker gets a task. Anyone who can read the log can verify
+        that decision.
         """
         return MadeTopic(run_steps(self._log.make_topic(), self._engine, OWNER))
 
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> TopicsVerified:
-        """Replay an ordered log of claims (a topic), and check that the store chose the same winners.
+        """Replay a topic (an ordered log of claims) to check that each task went to the right worker.
 
-        Checks the topic `topic_id`, or all topics if it is None. `mirror` is an optional read API of the
-        Hedera public ledger to fetch the messages from.
+        Args:
+            topic_id: The topic to check, or None for all topics.
+            mirror: The URL of a Hedera mirror node (the read API of that public ledger) to fetch the log
+                from. Default: the store's configured log.
         """
         if mirror is None:
             return run_steps(verify_topics(topic_id, self._log, on_progress), self._engine, OWNER)
@@ -112,9 +115,10 @@ def backup(
     The snapshot is written to a temporary file, synced, verified and then renamed, so a failure leaves `file`
     unchanged.
 
-    Raises `InvalidRequest` if `file` is this store or another store, or if `file` exists and `force` is
-    false. Raises `Unavailable` if the write fails, or if the snapshot fails verification and `unsound` is
-    false.
+    Raises:
+        InvalidRequest: `file` is the store itself, `file` has a SQLite -wal, -shm or -journal file next to
+            it, or `file` exists and `force` is false.
+        Unavailable: The write failed, or the snapshot failed verification and `unsound` is false.
     """
     _check_backup_paths(path, file, force)
     with backup_copy.refusals(), store_files.partial(file, runtime, 0o600) as temporary:
@@ -172,7 +176,8 @@ def _begin_epoch(
 ) -> Epoch:
     """Verify the restored store in the file `temporary`, then invalidate all earlier leases in it.
 
-    New fencing tokens start above all earlier ones. Such a fresh range of numbers is called an epoch.
+    Fencing tokens jump ahead to a new starting number, the epoch, so that writes with old tokens are
+    rejected.
     """
 
     def now_us() -> int:
@@ -201,8 +206,8 @@ def _check_backup_paths(path: str, file: str, force: bool) -> None:
         store_files.require_absent(file)
     if any(os.path.lexists(file + suffix) for suffix in store_files.SIDECARS):
         raise InvalidRequest(
-            f"cannot overwrite {file}: it has been used as a store and may still be in use; "
-            "choose another file"
+            f"cannot overwrite {file}: it has a -wal, -shm or -journal file next to it, which suggests "
+            "that it is being used as a store; choose another file"
         )
 
 

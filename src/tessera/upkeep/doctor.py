@@ -215,9 +215,9 @@ def _check_clock(times: TimeFigures) -> Iterator[Advice]:
 
 
 def late(times: TimeFigures) -> Iterator[Advice]:
-    """Report each queue's backlog: leases that should have ended and tasks that should be ready.
+    """Report each queue's expired leases and due tasks that have not been processed yet.
 
-    Also reports whether the reaper, the background job that clears this backlog, is keeping up.
+    Also reports whether the reaper, the background job that processes them, is keeping up.
     """
     ago = times.reaped_seconds_ago
     last_run = "has never run" if ago is None else f"last ran {int(ago)} s ago"

@@ -1,10 +1,10 @@
 """The entry types of the export format. Each line of an export file is one entry.
 
-To change the format, increment `FORMAT`, because readers reject unknown fields and entry types. Give every
+Readers reject unknown fields and entry types, so any change to the format must increment `FORMAT`. Give every
 new field a default, so that older files can still be read.
 
-Fields added in format 2 default to `UNSET`, which omits them from the file. Format 1 never sets them, and
-covers only tasks, notes and records.
+Format 1 covers only tasks, notes and records. Fields added in format 2 default to `UNSET`, which omits them
+from the file.
 
 See docs/guides/export.md.
 """
@@ -208,10 +208,10 @@ class TranscriptLine(Model, frozen=True, tag="transcript"):
 
 
 class StepEntry(Model, frozen=True, tag="step"):
-    """A durable step: a call within a task whose result is recorded, so that retries skip it.
+    """A durable step: the recorded result of a call inside a task, which retries reuse.
 
-    `output_json` and `detail_json` are strings that contain JSON, so that tools such as `jq` leave their
-    formatting intact.
+    `output_json` and `detail_json` hold JSON as strings, so that their exact bytes survive a pass through
+    tools such as `jq`.
     """
 
     task_id: KnownId
@@ -276,7 +276,7 @@ class EditEntry(Model, frozen=True, tag="edit"):
 
 
 class RemovedReceipt(Model, frozen=True):
-    """Proof of how an attempt at a task ended, kept after retention has deleted the task.
+    """A record of how one attempt at a task ended, which is kept after the task is deleted.
 
     `sha256` is the hash of the submitted result, or null if the task ended without one.
     """
@@ -374,11 +374,13 @@ class ItemEntry(Model, frozen=True, tag="item"):
 
 
 class FeedHeadEntry(Model, frozen=True, tag="feed_head"):
-    """An export entry that says where the numbering of a feed (an append-only stream) continues.
+    """An export entry for a gap in the item numbers at the end of a feed (an append-only stream).
 
-    Restoring a backup makes a feed's item numbers skip ahead. If nothing has been published since, the next
-    item is not simply the last one plus 1. `follows` is the last item's number, and the next item gets
-    `cursor` + 1.
+    Restoring a backup creates such a gap, so that no number is reused.
+
+    Attributes:
+        follows: The number of the feed's last item.
+        cursor: The last skipped number. The next item gets `cursor + 1`.
     """
 
     feed: Name
@@ -441,10 +443,10 @@ def conflict_name(entry: Sequenced) -> str:
 
 
 def references(entry: Entry) -> set[str]:
-    """Return the ids that an export entry depends on, for matching against the import's conflicts.
+    """Return the ids that an export entry mentions, so that an import can check them for clashes.
 
-    For a task or its data, these are task ids. For other data, the set holds the entry's own name, such as
-    `feed findings` or `object reports/a.pdf`.
+    For a task or its data, these are task ids. A record, feed item or object has just one id, such as `feed
+    findings` or `object reports/a.pdf`.
     """
     if isinstance(entry, Sequenced):
         return {conflict_name(entry)}

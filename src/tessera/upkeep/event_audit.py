@@ -4,7 +4,8 @@ One event does not always determine a task's state. For example, a new task may 
 therefore tracks a set of possible states for each task.
 
 Retention may have removed events, and the store counts how many. The gaps in the sequence numbers must add up
-to that count. If a task's first event was removed, the task is checked against its remaining events.
+to that count. If a task's first event was removed, its remaining transitions are checked, but its counters
+are not.
 """
 
 from __future__ import annotations
@@ -50,9 +51,10 @@ _MAY_FAIL = _BIT[STATES[LEASED]] | _BIT[_FAILING]  # dead-lettering a ready task
 
 
 class _History(Struct, gc=False):
-    """What the audit knows about one task from its events and results.
+    """One task's history, as reconstructed from its events and results.
 
-    This includes the task's possible states and its numbers of claims, failures and waits for input.
+    `possible` is a bit set of the states that the task could be in, because events do not always determine
+    the state.
     """
 
     possible: int = _BIT[_NOTHING]
@@ -89,9 +91,10 @@ class Audit:
         self._at = 0
 
     def event(self, event: EventToCheck, *, task_was_removed: bool = False) -> Iterator[tuple[str, str]]:
-        """Check that `event` validly follows the previous events. Yield (item, problem) pairs.
+        """Check that `event` validly follows the previous events, and yield any problems.
 
-        This checks the event's number and timestamp, and the change to its task's state.
+        This checks the event's number and timestamp, and the change to its task's state. A problem is a pair
+        such as `("event 7", "is earlier than the event before it")`.
         """
         item = f"event {event.seq}"
         if self._removed:
@@ -111,7 +114,7 @@ class Audit:
             yield from self._apply(item, event, self._tasks.setdefault(event.serial, _History()))
 
     def gaps(self) -> Iterator[tuple[str, str]]:
-        """Report a problem if the number of missing events differs from the number deliberately deleted.
+        """Yield a problem if the number of missing events differs from the number deliberately deleted.
 
         Call this after `event()` has been called for every event.
         """

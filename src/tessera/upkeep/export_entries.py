@@ -58,14 +58,14 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
     page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
 
-    Set `format` to 4 for a complete export. Earlier formats omit the data that older versions of Tessera
-    cannot import.
+    `format` is the version of the export format. Use the latest, 4, for a complete export. Use an earlier
+    version only if an older Tessera must import the data.
     """
     grants.require_admin(caller)
     if request.format < (needed := LATER_PARTS.get(request.what, 1)):
-        raise InvalidRequest(f"format: exporting {request.what} needs format {needed} or later")
+        raise InvalidRequest(f"format: must be {needed} or higher to export {request.what}")
     if request.format == 1 and request.what not in ("tasks", "notes", "records"):
-        raise InvalidRequest(f"format: exporting {request.what} needs format 2 or later")
+        raise InvalidRequest(f"format: must be 2 or higher to export {request.what}")
     reader = _Reader(tx, caller, request)
     entries: list[Raw] = []
     size, after = 0, None
@@ -96,9 +96,9 @@ class _Reader:
         self.not_exported: dict[str, int] = {}
 
     def pages(self) -> Pages:
-        """Yield the requested part of the export as `(paging cursor, export entries)` pairs.
+        """Yield `(paging cursor, entries)` pairs for the type of data requested, such as tasks or feeds.
 
-        If the caller's API key may not read that part, the reason is added to `self.left_out` instead.
+        If the caller's API key may not read that data, the reason is added to `self.left_out` instead.
         """
         what = self._request.what
         if what not in _NEED_STORE_SCOPE:
@@ -158,8 +158,8 @@ class _Reader:
     def tasks(self) -> Pages:
         """Yield a `(paging cursor, entries)` pair for each task, with all of the task's data.
 
-        The cursor is the task's row number, which stays valid even if retention removes the task. Export
-        format 1 uses the task id instead.
+        The cursor is the task's row number, which stays valid even if the task is deleted. Version 1 of the
+        export format uses the task id instead.
         """
         tx, request = self._tx, self._request
         by_id = request.format == 1
@@ -250,7 +250,8 @@ class _Reader:
     def records(self) -> Pages:
         """Yield every version of every record (a JSON document stored by key).
 
-        Tombstones, the records that describe dead tasks, are skipped. They are exported with their tasks.
+        The records that Tessera writes about failed tasks are skipped, because they are exported with those
+        tasks.
         """
         grants.require_store_scope(self._caller)
         store, key, version = "", "", 0

@@ -27,8 +27,8 @@ _INLINE_PAYLOAD_BYTES_MAX: Final = 16 << 10  # a larger payload is read on its o
 def feeds(tx: Transaction, after: str) -> Pages:
     """Yield the items of each feed (an append-only stream) in order.
 
-    Restoring a backup makes a feed's item numbers skip ahead, to avoid reuse. If a feed ends with such a
-    skip, a `FeedHeadEntry` records where its numbering continues.
+    A feed's last item may be followed by a `FeedHeadEntry`, which says where the numbering continues. That is
+    needed if restoring a backup made the numbers skip ahead.
     """
     feed, _, last = after.partition("/")
     number, cursor = cursor_number(feed), cursor_number(last)
@@ -60,9 +60,9 @@ def buckets(tx: Transaction, after: str) -> Pages:
 
 
 def blobs(tx: Transaction, after: str) -> Pages:
-    """Yield the hash of each standalone blob.
+    """Yield the hashes of the blobs that were stored directly, rather than as files in a bucket.
 
-    The contents of files in buckets are blobs too, but they are exported with those files instead.
+    Files in buckets are exported separately, with their content.
     """
     while rows := tx.all("blobs_to_check", after=after, limit=PAGE_MAX):
         for row in rows:

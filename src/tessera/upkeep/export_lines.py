@@ -47,7 +47,7 @@ def exported(
         except Forbidden as error:  # fail before writing any output
             raise Forbidden(
                 "exporting records needs an API key with the `store` scope: use such a key, or export "
-                "the queues by name, without records"
+                "the queues by name with `tessera export QUEUE`, which omits records"
             ) from error
     format = max([FORMAT_MIN, *(needed for what, needed in LATER_PARTS.items() if _has(store, what, names))])
     yield {

@@ -21,10 +21,13 @@ _COPIED: Final = frozenset(StepEntry.__struct_fields__) - {"blobs", "recorded_at
 
 
 def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[str, str]) -> Pages:
-    """Yield the durable steps (recorded calls) of the tasks in `queues`, a JSON array of queue numbers.
+    """Yield `(paging cursor, entries)` pairs for the durable steps (recorded calls) of tasks.
 
-    Each step is preceded by the chunks of the blobs that it uses. Cursors have the form
-    `TASK_SERIAL/STEP_NUMBER/CHUNKS_EXPORTED`.
+    If a step uses blobs, their content comes first, in chunks.
+
+    Args:
+        queues: The queues to export, as a JSON array of row numbers.
+        after: The cursor to resume from: `TASK_ROW/STEP_NUMBER/CHUNKS_EXPORTED`.
     """
     serial, number, done = map(cursor_number, (*after.split("/", 2), "", "")[:3])
     page = dict(queues=queues, limit=min(limit, _STEPS_PER_READ))
@@ -53,9 +56,10 @@ def steps(tx: Transaction, queues: str, after: str, limit: int, left_out: dict[s
 def _chunks(
     tx: Transaction, step: StepOfTask, hashes: list[str], skipped: int
 ) -> Iterator[tuple[int, StepChunkEntry]]:
-    """Yield `(count, chunk)` for the chunks of a step's blobs, counting from 1.
+    """Yield `(position, chunk)` for each chunk of the blobs that `step` uses.
 
-    The first `skipped` chunks are left out, because an earlier page has exported them.
+    To resume an export, pass the number of chunks already exported as `skipped`. Positions start at `skipped
+    + 1`.
     """
     count = 0
     for sha256 in dict.fromkeys(hashes):

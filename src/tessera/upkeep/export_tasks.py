@@ -238,14 +238,12 @@ class TaskPage:
 def removed(
     tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
 ) -> dict[int, RemovedEntry]:
-    """Return export entries for tasks that the retention policy has deleted.
+    """Build the export entries of deleted tasks from their receipts (records of their results).
 
-    A deleted task leaves behind receipts that record its results and how it ended. `leaves` is one page of
-    these receipts. A task is exported with the page that holds its final receipt. The returned dict is keyed
-    by that receipt's number.
+    `leaves` is one page of receipts. A task can have receipts on several pages, so its entry is built only
+    when its final receipt comes up. The returned dict is keyed by that receipt's number.
 
-    Tasks that still exist and have lost only their outputs are skipped. Their receipts are exported with
-    their results.
+    Tasks that still exist are skipped.
     """
     last = {
         removed_tasks.unpacked(item.task): item for item in leaves if item.is_last and item.queue in queues

@@ -16,10 +16,13 @@ def of_files(path: str) -> FileFigures:
 
 
 def of_time(tx: Transaction, runtime: Runtime) -> TimeFigures:
-    """Measure the store's time-related health.
+    """Measure clock skew and delays in the store's background processing.
 
-    This covers how far this machine's clock is behind the store's, when `reap` last ran, and each queue's
-    backlog of expired leases and overdue tasks.
+    The result has:
+
+    - how far this machine's clock is behind the store's;
+    - each queue's unprocessed expired leases and due tasks;
+    - the time since the reaper, the job that processes them, last ran.
     """
     last_instant: int = tx.one("last_instant").value or 0
     reaped = tx.one("reaper_last_run")

@@ -61,10 +61,10 @@ Lane = tuple[int, str, int]
 
 
 def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: ImportEntries) -> Imported:
-    """Import a batch of entries in one transaction.
+    """Import a batch of entries (lines of an export) in one transaction.
 
-    Entries that already exist are counted as `known`. Entries that cannot be imported are skipped, and
-    `passed_over` gives the reason for each. A malformed entry fails the whole batch.
+    A malformed entry fails the whole batch. A well-formed entry may be skipped, for example because its id is
+    taken, and `passed_over` gives the reason. Entries that the store already has are counted as `known`.
     """
     grants.require_admin(caller)
     entries = [_read(document, index) for index, document in enumerate(request.entries)]
@@ -142,9 +142,9 @@ def _read(document: Raw, index: int) -> Entry:
 
 
 def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
-    """Return the distinct `(queue, kind, effect class)` combinations, or lanes, of the tasks in `entries`.
+    """Return the distinct lanes of the tasks in `entries` that the caller may import.
 
-    Tasks that the caller may not import are skipped.
+    A lane is a combination of queue, task kind and effect class (allowed side effects).
     """
     lanes = set()
     for entry in entries:

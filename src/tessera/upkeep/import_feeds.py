@@ -50,10 +50,10 @@ class Feeds:
         return _Feed(row.head, row.head, max(items, default=0), row.updated_at, items)
 
     def take(self, entry: ItemEntry | FeedHeadEntry) -> bool:
-        """Add an exported entry of a feed (an append-only stream) to the import plan.
+        """Prepare to import one entry of a feed (an append-only stream).
 
-        The entry is either an item or a jump in the feed's item numbers. Returns False if the store already
-        has the entry.
+        An `ItemEntry` appends an item. A `FeedHeadEntry` only sets where the feed's numbering continues.
+        Returns False if the store already has the entry.
         """
         grants.require_store_scope(self._plan.caller)
         feed = self._feeds[entry.feed]
@@ -63,7 +63,10 @@ class Feeds:
             if feed.head >= entry.cursor:
                 return False
             if not feed.last:
-                raise LeftOut("none of this feed's items were imported, so its numbering was left unchanged")
+                raise LeftOut(
+                    "cannot set the feed's next item number, because the store has no items in this feed: "
+                    "import the items first"
+                )
             self._advance(entry, entry.cursor)
             return True
         payload = canonical(entry.payload, "payload", PAYLOAD_BYTES_MAX)
@@ -73,7 +76,10 @@ class Feeds:
         if entry.cursor in feed.items:
             return False
         if entry.cursor <= feed.head:
-            raise LeftOut("the store already has newer items of this feed: import into a new store")
+            raise LeftOut(
+                "cannot insert old items into a feed that already has newer ones; "
+                "import the file into an empty store instead"
+            )
         self._advance(entry, entry.cursor - 1)
         self._plan.add(
             "add_feed_item", name=entry.feed, cursor=entry.cursor, payload=payload, now=identity[0]
@@ -84,23 +90,23 @@ class Feeds:
     def _advance(self, entry: ItemEntry | FeedHeadEntry, unused_up_to: int) -> None:
         """Move a feed's latest item number forward to `entry.cursor`.
 
-        If numbers up to `unused_up_to` are skipped, the gap is recorded, so that `tessera verify` does not
-        report missing items.
+        Item numbers can have gaps. If a feed at 5 gets item 9, pass `unused_up_to=8`. The gap is recorded, so
+        that `tessera verify` does not report missing items.
         """
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
             raise Conflict(
-                "the store's copy of this feed does not end where the exported items begin: "
-                "import into a new store"
+                "cannot append to the feed: the exported item numbers do not follow the last one in the "
+                "store; import the file into an empty store instead"
             )
         if unused_up_to > feed.head:
             self._plan.add("set_meta", name=f"feed_gap {entry.feed}/{unused_up_to}", value=1)
         feed.head = entry.cursor
 
     def close(self) -> None:
-        """Queue the final writes: each changed feed's latest item number, and an event for its readers.
+        """Finish a batch of imported feed items. Call this once all have been added.
 
-        Call this after the last `take()`.
+        For each changed feed, this plans an update of its latest item number and an event for its readers.
         """
         plan = self._plan
         for name, feed in self._feeds.items():

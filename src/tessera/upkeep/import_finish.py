@@ -1,8 +1,12 @@
 """Finish an import, after all entries have been loaded.
 
-There are three steps: create the links to tasks that came later in the export, make waiting tasks ready if
-they have nothing left to wait for, and unpause the queues. Each call finds the first step with work left and
-processes one page of that work.
+There are three steps:
+
+1. Create the links, such as dependencies, that were postponed because the other task was not imported yet.
+2. Make waiting tasks ready if they have nothing left to wait for.
+3. Unpause the queues.
+
+Each call finds the first step with work left and processes one page of that work.
 """
 
 from __future__ import annotations
@@ -23,13 +27,15 @@ from tessera.upkeep.rows import PendingLink
 def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
     """Add the next step of finishing an import to `plan`. Return True if another call is needed.
 
-    The steps are to create postponed links between tasks, to make unblocked tasks ready, and to unpause the
-    queues that the import paused.
+    Queues are paused during an import. Finishing creates postponed links between tasks, makes unblocked tasks
+    ready, and unpauses the queues.
 
     Args:
+        plan: The pending writes of the current batch.
         names: The queues to finish, or None for all.
-        to_hold: Queues that this same transaction is about to pause. The last step unpauses them too.
-        is_busy: True if `plan` also imports entries. The first two steps then wait for the next call.
+        to_hold: Queues to treat as paused by the import, although the pause is not written yet.
+        is_busy: True if this batch also imports entries. Links and unblocked tasks then wait for the next
+            call.
     """
     tx = plan.tx
     queues = plan.covered(names)

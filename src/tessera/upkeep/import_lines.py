@@ -40,7 +40,7 @@ def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], Non
     for count, (number, line) in enumerate(numbered, 2):
         with _at_line(number):
             if not isinstance(line, Mapping):
-                raise InvalidRequest("not a JSON object")
+                raise InvalidRequest("each line of an export must be a JSON object")
             ended = line.get("type") == "end"
             if ended and line.get("lines") != count:
                 raise InvalidRequest(
@@ -104,9 +104,10 @@ class _Import:
         self._passed_over: dict[str, str] = {}
 
     def take(self, line: Line) -> list[Line]:
-        """Process one line of an export file, and return the entries that the caller must pass to `add()`.
+        """Process one line of an export file, and return any entries to add to the next import batch.
 
-        Most lines are returned unchanged. Queues, blobs and shared limits are created immediately instead.
+        Most lines come back as `[line]`. Queues, blobs and shared limits need no batch, and are created
+        immediately.
         """
         kind = line.get("type")
         if kind == "queue":
@@ -118,7 +119,9 @@ class _Import:
         elif kind == "end":
             left_out = line.get("left_out", {})
             if not isinstance(left_out, Mapping):
-                raise InvalidRequest("left_out: must be a JSON object; the export is damaged or was edited")
+                raise InvalidRequest(
+                    "left_out: this field must be a JSON object; the export file is damaged or was edited"
+                )
             self._passed_over |= {
                 name: f"missing from the export: {reason}" for name, reason in left_out.items()
             }
@@ -180,8 +183,8 @@ class _Import:
     def _queue(self, line: Line) -> list[Line]:
         """Create the queue that `line` describes, and its limits. Existing ones are left unchanged.
 
-        The line also holds the queue's instructions for workers. They are returned as separate entries to
-        import.
+        The queue's instructions for workers are not saved here. They are returned, for the caller to add to
+        the next import batch.
         """
         settings = {name: value for name, value in line.items() if name not in _NOT_SETTINGS}
         name = decode(strict_json(settings), DefineQueue).name

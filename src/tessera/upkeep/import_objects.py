@@ -60,7 +60,10 @@ class Objects:
         elif stored.description == BUILT_IN_BUCKETS.get(name) and stored.bucket:
             plan.add("describe_bucket", bucket=stored.bucket, description=description)
         else:
-            raise LeftOut("the bucket already exists with a different description, and was left unchanged")
+            raise LeftOut(
+                "the bucket already exists with a different description, which was kept; "
+                "this does not affect importing its objects"
+            )
         self._buckets[name] = replace(stored, description=description)
         plan.record("bucket_defined", bucket=name)
         return True
@@ -73,7 +76,8 @@ class Objects:
             raise LeftOut(f"bucket {entry.bucket} does not exist: define it first")
         if (blob := self._blobs[entry.sha256]) is None:
             raise LeftOut(
-                f"the bytes of version {entry.version} are missing: store blob {entry.sha256} first"
+                f"the content of object version {entry.version} is missing: upload blob {entry.sha256} "
+                "with `put_blob`, then import again"
             )
         created_at = instant(entry.created_at, "created_at")
         row = ObjectRow(entry.key, entry.version, blob.sha256, blob.size, entry.content_type, created_at)
@@ -84,11 +88,14 @@ class Objects:
         if stored is not None:
             return False
         if row.version <= head:
-            raise LeftOut("cannot add older versions to this object: the store already has newer versions")
+            raise LeftOut(
+                "cannot add older versions to an object that already has newer ones; "
+                "to keep them, import the file into an empty store instead"
+            )
         if head and (row.version != head + 1 or entry.oldest):
             raise Conflict(
-                "the export does not continue from the store's latest version of this object: "
-                "import into a new store"
+                f"cannot add version {row.version} of the object: the store is at version {head}, and "
+                "the history would be incomplete; import the file into an empty store instead"
             )
         self._new.setdefault(name, {})[row.version] = row
         plan.add("import_object", row, bucket=entry.bucket)

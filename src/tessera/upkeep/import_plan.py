@@ -52,8 +52,8 @@ class Conflict(LeftOut):
 class Relatives:
     """The changes that an import will make to one task's links to other tasks.
 
-    `predecessor_id` is the task that this one replaced in a requeue. Each integer is added to the task's
-    count of such links. For example, `children=2` means two more children.
+    The integer fields are increments: `children=2` means two more children. `predecessor_id` is the dead or
+    cancelled task that this task retries.
     """
 
     task_id: str
@@ -96,8 +96,8 @@ class Plan:
         grants.require_queue_access(self.caller, name)
         if queue.workspace_id is not None:
             raise LeftOut(
-                "the destination queue belongs to a workspace (a tenant), which cannot take imports: "
-                "import into a new store"
+                f"cannot import into queue {name}, because a tenant's workspace owns it here: "
+                "use a store that has no such queue"
             )
         return queue
 
@@ -119,9 +119,10 @@ class Plan:
         self._rows[statement].append(SimpleNamespace(**fields | values))
 
     def count(self, change: UncountedChange) -> None:
-        """Plan a write that adds `change` to a queue's statistics.
+        """Add `change`, such as an imported task's success or cost, to a queue's statistics.
 
-        If `change.at` is in the future, the current time is used instead.
+        The write happens with the rest of the import batch. A future `change.at` is replaced by the current
+        time.
         """
         self.add("add_statistics_change", change, at=max(0, min(change.at, self.tx.now)))
 
@@ -138,10 +139,10 @@ class Plan:
         return self._relatives.setdefault(task_id, Relatives(task_id))
 
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
-        """Plan a write that makes the task `other_id` a dependency of the task `task_id`.
+        """Add a link to the import batch that makes `other_id` a dependency of the task `task_id`.
 
-        If `is_child` is 1, `other_id` becomes a child of `task_id` instead. This is needed after a requeue,
-        which replaces a task with a new one that inherits its children.
+        If `is_child` is 1, `other_id` is linked as an inherited child instead: a child of the earlier task
+        that `task_id` replaced.
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)
@@ -150,9 +151,9 @@ class Plan:
         self.relatives(other_id).dependents += 1
 
     def wait(self, task_id: str, is_child: int, number: int = 1) -> None:
-        """Add `number` to the count of unfinished tasks that `task_id` is waiting for.
+        """Add `number` to the task's count of unfinished children or unfinished dependencies.
 
-        `is_child` selects the counter: 1 for children, 0 for dependencies.
+        Pass `is_child=1` for children, or 0 for dependencies.
         """
         relatives = self.relatives(task_id)
         relatives.pending_children += number * is_child

@@ -47,13 +47,16 @@ class Records:
             "/".join(name) in self._plan.conflicts
             or self._stored.get((*name, row.version), identity) != identity
         ):
-            raise Conflict("the store already has a different record with this key")
+            raise Conflict(
+                "the store already has a different record with this key; "
+                "import the file into an empty store instead"
+            )
         if row.version <= head:
             return False
         if head and (row.version != head + 1 or entry.oldest):
             raise LeftOut(
-                "the export does not continue from the store's latest version of this record: "
-                "import into a new store"
+                f"cannot add version {row.version} of the record: the store is at version {head}, and "
+                "the history would be incomplete; import the file into an empty store instead"
             )
         if not head:
             self._plan.count_removed("records", row.store, row.version - 1)

@@ -1,6 +1,7 @@
-"""Import queue-level data: instructions, timed pauses, schedules and the costs of removed tasks.
+"""Import queue settings and totals from an export file.
 
-Existing data is never overwritten. If existing data differs from the export, the difference is reported.
+This covers instructions for workers, temporary pauses, schedules and the LLM costs of deleted tasks. Existing
+data is never overwritten. If it differs from the export, the difference is reported.
 """
 
 from __future__ import annotations
@@ -81,7 +82,10 @@ class Settings:
         queue = plan.queue(entry.queue).queue
         if (text := self._instructions.get((queue, kind))) is not None:
             if text != entry.text:
-                raise LeftOut("the queue already has different instructions; the existing ones were kept")
+                raise LeftOut(
+                    f"queue {entry.queue} already has different instructions for its workers, "
+                    "so the exported ones were not imported"
+                )
             return False
         text_sizes.check_text_size(entry.text, "text", INSTRUCTIONS_BYTES_MAX)
         plan.add(
@@ -97,7 +101,10 @@ class Settings:
 
     def _take_pause(self, entry: PauseEntry) -> bool:
         if entry.kind is not None and entry.resource is not None:
-            raise LeftOut("resource: a pause can apply to a `kind` or a `resource`, but not both")
+            raise LeftOut(
+                "resource: cannot be combined with `kind` in a `pause` entry; "
+                "remove one of the two from the export file"
+            )
         queue, until = self._plan.queue(entry.queue), instant(entry.until, "until")
         key = queue.queue, entry.resource or "", entry.kind or ""
         if until <= max(self._paused.get(key, 0), self._plan.tx.now):
@@ -143,7 +150,8 @@ class Settings:
         if (stored := self._costs.get(key)) is not None:
             if stored != row:
                 raise LeftOut(
-                    "the store has different LLM costs for this day, worker and model; they were not changed"
+                    "the exported LLM costs were not imported, because the store already has different "
+                    "totals for the same day, worker and model"
                 )
             return False
         self._plan.add("keep_removed_cost", row)

@@ -49,7 +49,10 @@ class Steps:
         columns = stored_steps.columns(step, "")
         if (known := self._hashes.get((entry.task_id, entry.key))) is not None:
             if known != columns["sha256"]:
-                raise LeftOut("the store has a different step with the same key; the existing step was kept")
+                raise LeftOut(
+                    "an exported step was not imported, because the store already has a different step "
+                    "with the same key for this task"
+                )
             return False
         if entry.attempt > task.attempts and not entry.inherited:
             raise LeftOut(OUTDATED)

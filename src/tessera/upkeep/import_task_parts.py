@@ -88,9 +88,9 @@ class TaskParts:
         self._key_hashes = removed_tasks.taken_hashes(tx, hashes)
 
     def take(self, entry: TaskPart) -> bool:
-        """Add a task's result, note or other related entry to the import plan.
+        """Prepare to import a result, note or other entry that belongs to a task.
 
-        Return False if the store already has the entry, or if retention has removed the task from the store.
+        Returns False if the store already has the entry, or has since deleted the task.
         """
         if isinstance(entry, NoteEntry) and entry.task_id is None:
             return self._note(entry, self._plan.queue(entry.queue).queue)
@@ -103,7 +103,7 @@ class TaskParts:
             return False
         task = self._tasks.get(entry.task_id)
         if task is None:
-            raise LeftOut("its task is not in the store: import the task first")
+            raise LeftOut(f"task {entry.task_id} is not in the store: import that task first")
         queue = self._plan.queue(self._plan.tx.one("queue_numbered", queue=task.queue).name)
         grants.require_task_access(self._plan.caller, queue.name, task.kind)
         match entry:
@@ -127,7 +127,7 @@ class TaskParts:
                 return self._steps.take_chunk(entry, task)
 
     def take_removed(self, entry: RemovedEntry) -> bool:
-        """Add the id and receipts of a task deleted by retention to the import plan.
+        """Prepare to import what remains of a deleted task: its id and receipts (hashes of its results).
 
         Returns False if the store already has them.
         """
@@ -140,8 +140,8 @@ class TaskParts:
         times = [instant(item.at, "receipts.at") for item in entry.receipts]
         if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
             raise LeftOut(
-                "the export is damaged or was edited: it lists this task as deleted by retention, "
-                "but the task never finished"
+                "the export lists this task as deleted but unfinished, although only finished tasks can be "
+                "deleted; the file is damaged, so export again"
             )
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
@@ -165,10 +165,10 @@ class TaskParts:
         return True
 
     def _has_receipts(self, entry: RemovedEntry) -> bool:
-        """Return True if the destination store already knows the deleted task that `entry` describes.
+        """Return True if the store already has the receipts (result hashes) of a deleted task.
 
-        Raises `LeftOut`, which skips the entry, if the store uses the same id for a different or unfinished
-        task.
+        Raises `LeftOut` if the store has a task with the same id but a different history. The import then
+        skips `entry`.
         """
         task_id = entry.task_id
         if task_id in self._removed_now:
@@ -292,19 +292,22 @@ class TaskParts:
         return True
 
     def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
-        """Add a question, note or LLM call record with the id `name` to the import plan.
+        """Prepare to import a question, note or LLM call record with the id `name`.
 
-        Returns False if the store already has it. Raises `LeftOut` if the id belongs to another task's data,
-        or if the store's copy is older.
+        Returns False if the store already has an up-to-date copy. Raises `LeftOut` if that copy is outdated
+        or belongs to another task, because an import never overwrites data.
         """
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
         if (found := self._named.get((kind, name))) is not None:
             if found[0] != entry.task_id:
-                raise LeftOut(f"another {kind} has this id: import into a new store")
+                raise LeftOut(
+                    f"the store already uses the id {name} for another {kind}; "
+                    "import the file into an empty store instead"
+                )
             if int(found[1]) < changed_at:
                 raise LeftOut(
-                    f"the store has an older copy of this {kind}, and an import never overwrites data: "
-                    "import into a new store"
+                    f"the store's older copy of this {kind} was kept, because imports never overwrite data; "
+                    "to get the newer copy, import the file into an empty store"
                 )
             return False
         self._named[kind, name] = entry.task_id, str(changed_at)
@@ -319,7 +322,10 @@ class TaskParts:
             raise LeftOut(_DIVERGED)
         brief = optional_document(entry.brief, "brief", BRIEF_BYTES_MAX)
         if brief is not None and briefs.digest(brief) != entry.sha256:
-            raise LeftOut("this edit is damaged: its `brief` (task input) does not match its `sha256`")
+            raise LeftOut(
+                f"edit {entry.number} of task {task_id} is damaged: `brief` (the task's input) does not "
+                "match `sha256`; run `tessera verify` on the original store"
+            )
         self._plan.add(
             "import_edit",
             entry,
@@ -337,8 +343,8 @@ class TaskParts:
 def _answer(entry: QuestionEntry) -> str | None:
     """Return an exported question's answer as JSON text, or None if there is no answer to store.
 
-    In an export, null can mean either "no answer" or the answer `null`. It is read as an answer only if
-    `answered_at` is set and `park` is not.
+    A null `answer` counts as the JSON value `null` only if the question was answered. If the task was parked
+    (waiting for input) on the question, null always gives None, because that answer is stored separately.
     """
     if entry.answered_at is None or entry.park is not None:
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)

@@ -1,8 +1,8 @@
 """Import tasks, with their links to other tasks and their unique keys.
 
-Tasks are exported oldest first, so a task usually comes after its dependencies. A dependency can come later
-if it was requeued, which replaces it with a newer task. The link to it is then saved in the `import_links`
-table, and `import_finish.py` creates the link at the end of the import.
+Tasks are exported oldest first, so a task usually comes after its dependencies. But requeuing a dependency
+replaces it with a newer task, which comes later. Such links wait in the `import_links` table until
+`import_finish.py` creates them at the end of the import.
 """
 
 from __future__ import annotations
@@ -113,7 +113,8 @@ class Tasks:
             return False
         if bytes(entry.brief) == bytes(NULL):
             raise LeftOut(
-                "the export lacks this task's input (`brief`), which was damaged in the original store"
+                "cannot import the task because its input (`brief`) was damaged in the original store: "
+                "run `tessera verify` there"
             )
         grants.require_task_access(plan.caller, queue.name, entry.kind)
         grants.may_start(plan.caller, EFFECT_RANK[entry.effect_class])
@@ -157,9 +158,9 @@ class Tasks:
         return True
 
     def close(self) -> None:
-        """Queue the final writes for the new tasks: unique keys, concurrency limits, counts and events.
+        """Finish a batch of imported tasks. Call this once all have been added.
 
-        Call this after the last `take()`.
+        This plans the writes for their unique keys, concurrency limits, counts and events.
         """
         for _, row in sorted(self._keys.items()):
             self._plan.add("hold_unique_key", **row)
@@ -186,7 +187,10 @@ class Tasks:
         created_at = instant(entry.created_at, "created_at")
         if leaves := self.removed.get(entry.task_id):
             if leaves[-1].kind != entry.kind or leaves[0].at < created_at:
-                raise Conflict(f"{OTHER_TASK}: the id stays reserved although retention deleted that task")
+                raise Conflict(
+                    f"{OTHER_TASK} (a deleted task, whose id stays reserved); "
+                    "import the file into an empty store instead"
+                )
             return True
         existing = self.stored.get(entry.task_id) or self.new.get(entry.task_id)
         if existing is None:
@@ -284,10 +288,10 @@ class Tasks:
                 plan.wait(task_id, is_child, other.state not in ENDED)
 
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
-        """Report each of a task's links that cannot be imported, such as one to a missing parent.
+        """Report the related tasks, such as a parent, that an imported task cannot be linked to.
 
-        Returns True if requeuing the task would be unsafe, because a dependency, child or successor is
-        missing.
+        Returns True if a dependency, a child or the task's replacement is missing. The imported task is then
+        unsafe to retry.
         """
         inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
@@ -329,9 +333,8 @@ class Tasks:
     def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
         """Return True if the imported task can reserve its `unique_key`, which blocks duplicate tasks.
 
-        Returns False if it has no key, if another task took the key over before the export, or if a task in
-        this store has reserved it. If both tasks' reservations are still in effect, the import reports the
-        clash.
+        Returns False if the task has no key or had already given the key up. Also returns False if a task in
+        this store holds the key. If the imported task still needs the key, that clash is reported.
         """
         if entry.unique_key is None or entry.unique_key_released:
             return False
@@ -353,9 +356,10 @@ class Tasks:
 
 
 def _inputs(entry: TaskEntry) -> dict[str, int]:
-    """Return `{task_id: is_child}` for the tasks that an exported task lists as its prerequisites.
+    """Return `{task_id: is_child}` for the tasks that an exported task waits for.
 
-    These are its dependencies (0), and any children that it took over in a requeue (1).
+    `is_child` is 0 for a dependency. It is 1 for an inherited child: a child of the earlier task that this
+    task replaced.
     """
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 

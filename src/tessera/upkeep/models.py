@@ -51,9 +51,9 @@ class BackedUp(Answer, frozen=True):
 class Epoch(Answer, frozen=True):
     """The result of invalidating all earlier leases and fencing tokens after a restore.
 
-    `epoch` is the number from which the store's counters continue. `tokens_raised` counts the tasks that got
-    a new fencing token. `keys_revoked` counts the API keys that were valid in the backup but had been revoked
-    since. The restore revokes them again.
+    `epoch` is the number from which fencing tokens, event numbers and feed cursors continue. `tokens_raised`
+    counts the tasks that got a new fencing token. `keys_revoked` counts the API keys that were valid in the
+    backup but had been revoked since. The restore revokes them again.
     """
 
     epoch: int
@@ -112,9 +112,10 @@ class FileFigures(Answer, frozen=True):
 
 
 class LateQueue(Answer, frozen=True):
-    """A queue's backlog of expired leases and past-due tasks, which `tessera reap` would process.
+    """A queue's expired leases and overdue tasks, which `tessera reap` would process.
 
-    `late_seconds` is how long the oldest item has been overdue.
+    A task is overdue if it is still waiting although its delay or timeout has passed. `late_seconds` is the
+    time since the earliest missed deadline.
     """
 
     expired_leases: int
@@ -123,11 +124,11 @@ class LateQueue(Answer, frozen=True):
 
 
 class TimeFigures(Answer, frozen=True):
-    """Measurements of how far the store's clock and timed work are lagging.
+    """Measurements of clock skew and of delays in the store's background processing.
 
-    `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp. `late` has
-    each queue's backlog of expired leases and overdue tasks. `reaped_seconds_ago` is the time since `reap`
-    last finished, or null if it never has.
+    `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp. `late`
+    counts each queue's unprocessed expired leases and due tasks. `reaped_seconds_ago` is the time since the
+    job that processes them last finished, or null if it never has.
     """
 
     clock_behind_seconds: float
@@ -152,15 +153,17 @@ class Diagnosis(Answer, frozen=True):
 class ExportEntries(Model, frozen=True):
     """A request for one page of an export. Set `after` to the previous page's `next`.
 
-    `what` selects the data. The choices depend on `format`, and each format includes the earlier ones:
+    `what` is the type of data to export, and `format` is the version of the export format. Each version adds
+    choices for `what`:
 
-    - Format 1: `tasks` (with all their data), `notes` (about queues) and `records`.
-    - Format 2: `queues`, `pauses`, `schedules`, `feeds`, `buckets`, `objects`, `blobs`, `removed` (tasks that
-      retention removed) and `costs` (of removed tasks). Tasks and records also get more fields.
-    - Format 3: `transcripts`.
-    - Format 4: `steps` and `shared_limits`.
+    - 1: `tasks`, `notes` and `records`.
+    - 2: `queues`, `pauses`, `schedules`, `feeds`, `buckets`, `objects`, `blobs`, `removed` and `costs`. Tasks
+      and records also get more fields.
+    - 3: `transcripts`.
+    - 4: `steps` and `shared_limits`.
 
-    `blobs` returns only hashes. Use `get_blob` for the content.
+    Notes on a task come with `tasks`, so `notes` covers only notes on queues. `removed` and `costs` describe
+    deleted tasks. `blobs` returns only hashes; use `get_blob` for the content.
     """
 
     what: Literal[
@@ -189,9 +192,10 @@ class ExportEntries(Model, frozen=True):
 class Exported(Answer, frozen=True):
     """A page of export entries, each with a `type`. `next` is the next page's cursor, or null at the end.
 
-    `left_out` maps each item that should have been exported, but could not be, to the reason. `not_exported`
-    counts data outside the queues, such as events and API keys. Those counts come once, on the first page of
-    `what=queues`.
+    `left_out` gives the reason for each requested item that had to be skipped.
+
+    `not_exported` counts the data that exports never include, such as events and API keys. It is filled in
+    only on the first page of queues.
     """
 
     entries: list[Document]
@@ -207,8 +211,8 @@ class ImportEntries(Model, frozen=True):
     conflicts so far with each later request, so that entries that refer to those ids are skipped too.
 
     Queues are paused during the import. To unpause them after the last batch, send `finish: true` with no
-    entries. Repeat that while the response has `left: true`. `queues` selects the queues to finish (default:
-    all).
+    entries. Finishing can take several requests, so repeat it until the response has `left: false`. `queues`
+    selects the queues to finish (default: all).
     """
 
     entries: Annotated[list[Document], Meta(max_length=limits.PAGE_MAX)]
@@ -221,8 +225,7 @@ class Imported(Answer, frozen=True):
     """The result of an import.
 
     `known` counts the entries that the store already had. `passed_over` gives the reason for each skipped
-    entry. `conflicts` lists the tasks, records, feeds and objects that clash with different data of the same
-    name.
+    entry. `conflicts` lists the exported ids and names that the store already uses for something else.
     """
 
     imported: int

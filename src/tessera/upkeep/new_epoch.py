@@ -1,4 +1,4 @@
-"""Start a new epoch in a restored store: make its counters skip every number that was issued before.
+"""Advance a restored store's counters to a new starting point (an epoch), so that no number is reused.
 
 After a backup is made, the original store keeps issuing fencing tokens, cursors, event numbers and result
 numbers. The restored store does not know these numbers, but must not reuse them.
@@ -30,13 +30,13 @@ from tessera.upkeep.rows import RestoreSizes
 def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: str) -> Epoch:
     """Invalidate a restored store's leases and fencing tokens, and record the restore as an event.
 
-    Leases are released without counting a failure, and unused approvals expire. Fencing tokens, feed cursors
-    and event numbers skip ahead, so that no earlier value is reused.
+    Leases are released without counting a failure. Unused approvals for issuing API keys expire. Fencing
+    tokens, feed cursors and event numbers skip ahead, so that no earlier value is reused.
 
     Args:
         tx: A transaction on the restored store.
         runtime: The clock and test hooks.
-        at_least: The highest token or sequence number in the store being overwritten, or 0.
+        at_least: The highest token or sequence number known to be used before the restore, or 0.
         revoked: A JSON array of the ids of API keys that must stay revoked after the restore.
     """
     numbers: Numbers = tx.one("numbers")
@@ -79,8 +79,8 @@ def store_restored(tx: Transaction, runtime: Runtime, at_least: int, revoked: st
 def _end_leases(tx: Transaction, leased: list[TaskRow], epoch: int, running: dict[int, int]) -> None:
     """Release every lease in a restored store, since its worker may have finished or gone long ago.
 
-    Each task's fencing token is raised to `epoch`, a number above all earlier tokens. The tasks' unfinished
-    LLM calls, given in `running`, are asked to stop.
+    Each task's fencing token becomes `epoch`, which is above all earlier tokens. The tasks' LLM calls are
+    asked to stop. `running` counts those calls by task row number.
     """
     if not leased:
         return

@@ -80,7 +80,7 @@ class RestoredAt(Row, frozen=True):
 
 
 class Late(Row, frozen=True):
-    """A queue's counts of expired leases and of tasks whose scheduled time has passed unprocessed.
+    """A queue's number of expired leases, and of tasks that are still waiting past their due time.
 
     `since` is the earliest missed deadline.
     """
@@ -218,8 +218,8 @@ class ExportedLink(Row, frozen=True):
     `role` says what `other` is to the task `serial`:
 
     - 0: a dependency.
-    - 1: a child, inherited through a requeue.
-    - 2: a child or a successor, in a queue that is not being exported.
+    - 1: a child of the earlier task that `serial` replaced when that task was retried.
+    - 2: a child or replacement that is in a queue outside the export.
     """
 
     serial: int
@@ -262,9 +262,9 @@ class ExportedLeaf(Row, frozen=True):
 
 
 class LeafKey(Row, frozen=True):
-    """The hashed idempotency key of a result, kept after the result's task was deleted.
+    """The hash of a submit's idempotency key, kept to recognize repeats after the task is deleted.
 
-    `leaf` is the number of the result's receipt in the Merkle tree.
+    `leaf` is the number of the receipt stored for that submit.
     """
 
     leaf: int
@@ -313,8 +313,8 @@ class NotExported(Row, frozen=True):
 class StoredPart(Row, frozen=True):
     """A result, note or other piece of task data that already exists in an import's destination.
 
-    The import compares `detail` with the exported copy to tell whether they differ. It is a hash for a
-    result, and a timestamp for a question or LLM call.
+    `detail` is used to compare the stored copy with the exported one. For a result, `detail` is a hash. For a
+    question or LLM call, it is a timestamp.
     """
 
     type: str

@@ -38,8 +38,10 @@ def verify(
 ) -> Verified:
     """Run every integrity check on one snapshot of the store. Nothing is repaired.
 
-    The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check. The receipts of removed tasks form a
-    Merkle tree. `roots` are signed roots of that tree, saved earlier. The tree must still match each one.
+    The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check.
+
+    Pass `roots` to also detect tampering with the history of deleted tasks. Each is a signed Merkle root of
+    that history, saved at some earlier time.
     """
     report = _Report(tx, on_progress)
     report.check("pages", 1, _check_database(tx))
@@ -59,7 +61,7 @@ def verify(
 
 
 def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
-    """Raise `Unavailable` if verification failed. Pass `unsound=True` to tolerate the failure.
+    """Raise `Unavailable` if verification failed, unless the user overrode that with `--unsound`.
 
     The error starts with `summary` and describes the first problem found.
     """
@@ -199,10 +201,10 @@ def _check_receipts(tx: Transaction, report: _Report, audit: Audit) -> Iterator[
 
 
 def _check_receipt(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> Iterator[Problem]:
-    """Check one result's receipt by recomputing it.
+    """Recompute a result's hash (its receipt), and yield a problem if the stored hash differs.
 
-    That is impossible if retention has removed the result's output. In that case, check that the signed
-    Merkle tree contains the receipt.
+    If the output has been deleted, the hash cannot be recomputed. It must then be among the hashes in
+    `leaves`, which are kept for deleted data.
     """
     item = f"result {result_id(row.result)}"
     if row.task_id is None:

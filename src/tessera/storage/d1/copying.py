@@ -92,7 +92,8 @@ def _put(target: SqliteTarget, table: Table, page: list[Row]) -> None:
 def _create_triggers() -> Iterator[BoundStatement]:
     """Yield SQL that creates triggers to record which rows change while the store is being copied.
 
-    The triggers stop firing if the copying process crashes and its lock expires.
+    The triggers fire only while the copying process holds its lock on the store. After a crash, that lock
+    expires.
     """
     for table in tables():
         into = f"insert into changes (name, {', '.join(_KEY[: len(table.key)])})"

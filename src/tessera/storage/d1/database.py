@@ -80,7 +80,8 @@ class Database:
     def run(self, batch: Sequence[BoundStatement]) -> Answer:
         """Run a batch of statements as one transaction, without retries.
 
-        Errors from `Worker.run`, such as `Unreachable`, `NoResponse` and `Rejected`, are passed on.
+        Raises `Rejected` if D1 rejected the batch, `Unavailable` if it definitely did not run, and
+        `NoResponse` if the outcome is unknown.
         """
         since = self.runtime.elapsed_us()
         self.spent.round_trips += 1

@@ -51,9 +51,10 @@ def conflict_in(error: Rejected) -> str | None:
 
 
 def small(sizes: Sequence[BoundStatement]) -> list[BoundStatement]:
-    """Build SQL checks that abort a batch if its results could exceed `RESULT_BYTES_MAX`.
+    """Build SQL checks that abort a transaction if its query results would be too large.
 
-    Each item of `sizes` is an SQL expression for the size of one result.
+    Each item of `sizes` is an SQL expression for the size of one result. The limit for the total is
+    `RESULT_BYTES_MAX`.
     """
     return [
         require(Part(f"{' + '.join(terms)} <= {RESULT_BYTES_MAX * len(terms) // len(sizes)}", values), _SIZE)
@@ -69,8 +70,8 @@ def is_too_large(error: Rejected) -> bool:
 def request_too_large(error: TooLarge) -> InvalidRequest:
     """Return the error for an operation that is too large for one D1 transaction and cannot be split."""
     return InvalidRequest(
-        f"the operation is too large for one D1 transaction ({error}), so that transaction changed "
-        "nothing: repeat it with fewer items per call"
+        f"the operation is too large for one D1 transaction ({error}). The transaction was not applied: "
+        "retry with fewer items per call"
     )
 
 
@@ -91,10 +92,10 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Return True if many runs of this query can be checked for changed rows in one SQL condition.
+    """Return True if one SQL condition can recheck this query for many sets of parameters.
 
-    The check detects concurrent writes at commit time. Runs cannot be combined if the query's `limit` or
-    `offset` is a parameter.
+    Queries are rechecked at commit to detect concurrent writes. A query whose `limit` or `offset` is a
+    parameter needs a separate condition for each set.
     """
     return _PAGING_PARAMETER.search(statement.text) is None
 

@@ -48,8 +48,8 @@ class SchemaState(NamedTuple):
 def migrate(database: Database, *, whole: bool = True) -> None:
     """Create or upgrade the schema, or raise `Unavailable` if the database is not a compatible store.
 
-    If `whole` is True, also raise if `tessera migrate-store` has not finished moving a store into this
-    database.
+    A store that `tessera migrate-store` has only partly copied is rejected too. Pass `whole=False` to accept
+    it.
     """
     known, backoff = migrations(), database.backoff()
     found = read_schema_state(database)
@@ -78,7 +78,10 @@ def migrate(database: Database, *, whole: bool = True) -> None:
                 continue
         except Rejected as rejected:
             if read_schema_state(database).version == version:
-                raise Unavailable(f"the store could not be upgraded: {rejected}", definite=True) from rejected
+                raise Unavailable(
+                    f"could not upgrade the store's schema because D1 rejected the migration: {rejected}",
+                    definite=True,
+                ) from rejected
         database.runtime.reach("migrate.written")
         found, backoff = read_schema_state(database), database.backoff()
     if whole and found.is_part:

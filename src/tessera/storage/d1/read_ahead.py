@@ -72,10 +72,11 @@ class ReadAhead:
         self._window[name] //= 2
 
     def _loops(self, read: Read, params: Sequence[str]) -> Iterator[Iterator[Read]]:
-        """Guess which list the operation is looping over, and yield the predicted queries for each guess.
+        """Yield guesses at the queries that will follow `read`, so that they can be prefetched.
 
-        A list is a candidate if it contains the parameter values of `read`. Examples are the task ids in the
-        request and the rows of an earlier result.
+        Suppose that `read` fetches task 7. Each known list that contains 7, such as `[7, 8, 9]`, gives one
+        guess: the same query for each id in that list. The lists come from the request and from earlier query
+        results.
         """
         self._note_requests()
         self._requests = ()
@@ -102,17 +103,14 @@ class ReadAhead:
                     yield _reads_after(read, varying, list(zip(*chosen, strict=True)))
 
     def _note_requests(self) -> None:
-        """Collect the lists in the operation's arguments, such as `task_ids`, for predicting queries.
-
-        Structs of the same type are gathered into a list too, because the operation may loop over them.
-        """
+        """Remember the lists in the request, such as `task_ids`, whose items may be queried next."""
         pending: list[tuple[str, object]] = [("", self._requests)]
         seen: set[int] = set()
         while pending:
             field, value = pending.pop()
             if isinstance(value, Struct) and id(value) not in seen:
                 seen.add(id(value))
-                self._lists[type(value)].append(value)
+                self._lists[type(value)].append(value)  # a loop may also run over all structs of one type
                 pending += ((name, getattr(value, name)) for name in reversed(value.__struct_fields__))
             elif isinstance(value, list | tuple):
                 if plain := [item for item in value if isinstance(item, int | str)]:
@@ -121,9 +119,9 @@ class ReadAhead:
 
 
 class _Items:
-    """A list viewed as a table, for finding out which field a query's parameter came from.
+    """A list of structs or plain values, arranged in columns so that it can be searched by field.
 
-    Each struct is a row, and each field is a column. A list of plain values is a single column.
+    For example, a list of tasks has one column of ids and one of queues. Plain values form a single column.
     """
 
     def __init__(self, items: list[Any]) -> None:
@@ -134,10 +132,10 @@ class _Items:
             )
 
     def columns_with(self, values: Sequence[object], name: str | None) -> list[Sequence[object]]:
-        """Find the fields that contain all of `values`, and return each field's values across the items.
+        """Return the columns that contain all of `values`.
 
-        For example, if the items are tasks with ids 7, 8 and 9, searching for `[7, 8]` returns `[(7, 8, 9)]`.
-        If `name` is given, only that field is searched.
+        For example, searching for `[7, 8]` finds the id column `(7, 8, 9)`. If `name` is given, only the
+        column with that name is searched.
         """
         return [
             column
@@ -153,11 +151,10 @@ def _item(value: object) -> object:
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
-    """Yield the queries that a loop over `items` would make, assuming that it has reached `read`.
+    """Yield a copy of the query `read` for each of `items`, using the item's values as parameters.
 
-    Each query is `read` with an item's values at the parameter positions in `varying`. Iteration starts at
-    the item that `read` uses, and wraps around to the earlier items. Yields nothing if `read` matches no
-    item.
+    `varying` lists the positions of the parameters to replace. For example, a query for task 8 with items 7,
+    8 and 9 yields queries for 8, 9 and 7. Yields nothing if the original query matches no item.
     """
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:

@@ -18,8 +18,8 @@ _TRIES_MAX: Final = 8  # attempts before a query gives up because of concurrent 
 def run_query(database: Database, query: Verb, *args: Any) -> Any:
     """Run a read-only operation on a consistent snapshot.
 
-    If a write commits between two of the operation's round trips, the operation is retried. The retry
-    prefetches all the earlier reads in one round trip.
+    D1 keeps no snapshot between round trips, so the operation is retried if a write commits in between. The
+    retry fetches all the rows needed so far in a single round trip, which makes them consistent.
     """
     earlier: Reads | None = None
     for _ in range(_TRIES_MAX):

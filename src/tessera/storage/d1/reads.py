@@ -35,9 +35,11 @@ class Reads:
     """
 
     def __init__(self, database: Database, requests: Sequence[object] = (), *, keep: bool = True) -> None:
-        """Create an empty cache of query results. If `keep` is False, results are not retained.
+        """Prepare to fetch and cache query results for one transaction.
 
-        `requests` holds the operation's arguments. The ids listed in them show which rows to prefetch.
+        Args:
+            requests: The API requests being served. Ids listed in them are used to prefetch rows.
+            keep: Pass False to turn caching off, which saves memory.
         """
         self._database = database
         self._keeps = keep
@@ -115,9 +117,10 @@ class Reads:
         self.prefetch([*guessed, *earlier.used_reads])
 
     def are_current(self, reads: Iterable[Read]) -> bool:
-        """Return True if the cached results of the queries in `reads` all reflect one database state.
+        """Return True if the cached results of `reads` are consistent with each other.
 
-        If another write committed between fetches, this asks D1 whether any of the results have changed.
+        A write may have committed while the results were being fetched. In that case, this asks D1 whether
+        they are all still current.
         """
         if self.is_consistent:
             return True
@@ -139,10 +142,11 @@ class Reads:
             raise self._failure
 
     def _earlier_equivalent(self, read: Read) -> Read:
-        """On a retry, return the query from the failed transaction that corresponds to `read`.
+        """Find the previous attempt's version of the query `read`, when a transaction is retried.
 
-        That query's rows were prefetched, so using it saves a round trip. The two queries may differ only in
-        timestamps that have advanced with the clock. Returns `read` itself if there is no match.
+        A retry prefetches the previous attempt's queries, so reusing one saves a round trip. Two queries
+        match if their parameters are equal, apart from timestamps that advanced with the clock. Returns
+        `read` itself if nothing matches.
         """
         if self._earlier is None or not self._now:
             return read
@@ -251,10 +255,10 @@ class Reads:
         return Part(f"(select {value} from ({text}) limit 1)", self._values(of.read))
 
     def _known(self, read: Read, found: dict[Read, list[Any]]) -> Read | None:
-        """Return a copy of `read` with its placeholder parameters replaced by actual values.
+        """Return a copy of the query `read` with its `ColumnOf` placeholders replaced by values.
 
-        A `ColumnOf` placeholder stands for a value in another query's result. Returns None if that result is
-        empty.
+        Each placeholder refers to another query's result, which is looked up in `found` or the cache. Returns
+        None if that result is missing or empty.
         """
         values: list[object] = []
         for value in read.values:

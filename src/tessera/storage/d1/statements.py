@@ -223,10 +223,11 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return an SQL condition that reruns this query several times and checks for changed results.
+        """Return an SQL condition that is true if this query's earlier results are all unchanged.
 
-        The condition is true if every result is the same as before. Its one parameter is a JSON array with an
-        entry `[param1, param2, ..., expected]` per run, where `expected` is the earlier result's fingerprint.
+        Use it when the query ran with many different parameters. The condition takes a JSON array with one
+        `[param1, param2, ..., expected]` entry for each earlier result. `expected` is a fingerprint of that
+        result.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (
@@ -398,8 +399,8 @@ def _for_one_row() -> Mapping[str, Prepared]:
 def for_one_row(name: str, values: Sequence[object]) -> BoundStatement:
     """Return the write statement `name`, bound to the `values` of one row.
 
-    Give `values` in the order of `prepared()[name].params`. If the statement normally writes many rows from a
-    JSON array, its single-row equivalent is used instead.
+    Give `values` in the order of the statement's parameters. If the statement normally writes many rows from
+    a JSON array, its single-row equivalent is used instead.
     """
     statement = prepared()[name]
     if statement.as_rows:

@@ -38,7 +38,8 @@ def held(database: Database, hold: Hold = Hold.WRITING) -> Iterator[None]:
         yield
         if not _acquire(database, "keep_hold", hold):
             raise Unavailable(
-                "the database was unreachable for so long that the store lock expired; try again",
+                "could not finish copying or verifying the store: D1 was unreachable for so long that "
+                "this process lost its lock; try again",
                 definite=True,
             )
     finally:

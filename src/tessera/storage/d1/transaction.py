@@ -28,9 +28,9 @@ class Write(NamedTuple):
 
     @property
     def changes_all(self) -> bool:
-        """True if the commit should check that every entry in `rows` changed a database row.
+        """True if this write must change a database row for each set of parameter values.
 
-        A failed check is treated as a write conflict, and the transaction is retried.
+        If it changes fewer rows, the commit fails as a write conflict and is retried.
         """
         return self.name not in _DEPENDENCIES and not self.may_be_noop
 
@@ -45,10 +45,10 @@ class OperationLog:
         self._saved: set[int] = set()  # the serials of the tasks that those writes save
 
     def write(self, name: str, rows: list[tuple[object, ...]], serials: Sequence[int] = ()) -> None:
-        """Buffer a write, merging it with the preceding writes where possible.
+        """Buffer a write, merging it with earlier writes into one SQL statement where possible.
 
-        `serials` are the row numbers of the tasks that this write saves. Two writes that save the same task
-        are not merged, because one statement can update a row only once.
+        `serials` identifies the tasks that the write updates. Writes to the same task are not merged, because
+        one statement can update a row only once.
         """
         group = next((names for names in _MERGED if name in names), frozenset())
         if not (self._merging.keys() <= group and self._saved.isdisjoint(serials)):
@@ -118,10 +118,9 @@ class D1Transaction(RemoteTransaction):
         self.decided.write_any(name, [values(row) for row in rows])
 
     def follow_up(self, step: Callable[[], Any], *, exclusive: bool) -> None:
-        """Return None without calling `step`, because D1 does not support follow-up operations.
+        """Return None without calling `step`: D1 cannot run a second operation in this transaction.
 
-        `step` would need to read this transaction's writes, which are not sent to D1 until the commit. None
-        tells the caller that `step` did not run.
+        `step` would need to read the first operation's writes, but those are not sent to D1 until the commit.
         """
 
 

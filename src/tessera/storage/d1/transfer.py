@@ -182,7 +182,7 @@ class D1Target(_Endpoint):
     def _write(self, batch: Sequence[BoundStatement]) -> None:
         """Run statements in order, split over several transactions if they are too large for one.
 
-        Splitting is safe because an interrupted store move can resume from any point.
+        Splitting is safe because `tessera migrate-store` can resume from any point.
         """
         for part in chunks(batch, lambda item: len(msgspec.json.encode(item)), REQUEST_BYTES_MAX // 2):
             self._database.ask(part)

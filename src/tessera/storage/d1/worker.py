@@ -115,7 +115,7 @@ class Worker:
         """
         body = msgspec.json.encode({"statements": batch})
         if len(body) > REQUEST_BYTES_MAX:
-            raise TooLarge(f"the SQL batch is {len(body):,} bytes; the limit is {REQUEST_BYTES_MAX:,}")
+            raise TooLarge(f"the request to D1 is {len(body):,} bytes; the limit is {REQUEST_BYTES_MAX:,}")
         try:
             request = httpx.Request(
                 "POST",

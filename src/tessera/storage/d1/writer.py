@@ -143,9 +143,9 @@ class Writer:
             raise guards.request_too_large(error) from error
 
     def _attempt(self, jobs: list[Job], again: Sequence[Read]) -> None:
-        """Run `jobs` once and commit their writes.
+        """Make one attempt to run the queued operations in `jobs` and commit their writes.
 
-        On a retry, pass the previous attempt's queries as `again`, so that they are prefetched.
+        `again` lists queries to prefetch. On a retry, pass the previous attempt's queries.
         """
         self._decided, self._settled = [], False
         self._pending.clear()
@@ -184,8 +184,9 @@ class Writer:
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run an operation and return its result or error.
 
-        If the operation raises `Overdue`, buffer the timed changes that it needs first, such as lease
-        expiries, and return `AGAIN`. The caller then commits those changes and reruns the operation.
+        An operation raises `Overdue` if it needs expired leases or due retries to be processed before it
+        runs. This method then buffers the writes that process them, and returns `AGAIN`. The caller must
+        commit and call it again.
         """
         backlog, job.backlog = job.backlog, None
         passed_over = set() if backlog is None else backlog.passed_over
@@ -283,9 +284,10 @@ class Writer:
             yield bind_named("sweep_marks")
 
     def _decisive(self, decided: Iterable[OperationLog]) -> Iterator[Read]:
-        """Yield the queries whose results must be unchanged at commit, to rule out concurrent writes.
+        """Yield the queries to recheck at commit, in order to detect concurrent writes.
 
-        `decided` holds a log of each operation's reads and writes.
+        `decided` logs the queries that each operation ran. The commit is aborted if a rechecked query's
+        result has changed since then.
         """
         for entry in decided:
             for read in entry.reads:

@@ -15,7 +15,7 @@ import psycopg
 def arrays_of(rows: Sequence[tuple[object, ...]]) -> tuple[str | None, ...]:
     """Return one array literal per column of `rows`. There must be at least one row.
 
-    A column that holds only nulls becomes a plain NULL. In SQL, `unnest` fills that column with nulls again.
+    A column that holds only nulls is returned as None, which SQL's `unnest` pads with nulls.
     """
     return tuple(map(_array, zip(*rows, strict=True)))
 

@@ -1,6 +1,7 @@
-"""Batches a transaction's statements into round trips, and detects reads of unlocked rows.
+"""Batches a transaction's statements into round trips.
 
-Writes are queued and sent with the next round trip.
+Writes are queued and sent along with the next read or the commit. Reads are checked for rows that the
+transaction has not locked. If there are any, the operation must be rerun with those rows locked.
 """
 
 from __future__ import annotations
@@ -54,8 +55,7 @@ class Batching:
     def write(self, name: str, params: dict[str, object]) -> None:
         """Buffer a write statement for the next round trip.
 
-        If it changes zero rows, that counts as a conflict with another writer, and the transaction is
-        aborted.
+        A statement that changes no rows counts as a write conflict and aborts the transaction.
         """
         statement = self.database.prepared[name]
         if statement.as_rows:
@@ -113,7 +113,8 @@ class Batching:
     def cache_read(self, read: Read, rows: list[Any]) -> None:
         """Cache `rows` as the result of the query `read`, until the next write or lock.
 
-        If the same rows also answer other queries, those results are cached too.
+        Results that can be derived from `rows` are cached too. For example, rows of ready tasks include the
+        tasks' inputs, which saves a separate query.
         """
         self.seen[read] = rows
         if rows and (implied := self.database.hints.implied_reads.get(type(rows[0]))) is not None:
@@ -148,11 +149,13 @@ class Batching:
             self.missing.add_statement((statement.name, bound), statement.lock)
 
     def _check(self, name: str, rows: Sequence[Any]) -> None:
-        """Request a rerun of the operation if the task rows that it just read are unsafe to use.
+        """Request a rerun of the operation if it is unsafe to use the task `rows` from the query `name`.
 
-        A task that is not locked could be changed concurrently, so the rerun locks it first. A task updated
-        after this transaction's timestamp needs a rerun with a later timestamp. `name` is the query that
-        returned `rows`.
+        There are two cases:
+
+        - A task is not locked, so it could change. The rerun locks it first.
+        - A task's last update is later than the transaction's timestamp. The rerun gets a later timestamp, so
+          that time does not run backwards for the task.
         """
         if name in self.database.hints.skip_locked:
             self.locked.update(row.serial for row in rows)

@@ -69,10 +69,10 @@ class Database:
         self._check_pooler()
 
     def _check_pooler(self) -> None:
-        """Raise `Unavailable` if a transaction-mode pooler serves all its clients from one server connection.
+        """Raise `Unavailable` if a connection pooler makes clients share one server session.
 
-        Those clients would share settings, prepared statements and subscriptions. To detect this, open a
-        second connection while the first is idle, and see whether both get the same session.
+        A pooler in transaction mode does this, which mixes up the clients' settings, prepared statements and
+        subscriptions. The check opens a second connection and compares the two sessions.
         """
         connection, session = self._spare[0]
         if connection.info.backend_pid == session.process:

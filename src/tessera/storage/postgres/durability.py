@@ -5,8 +5,9 @@ therefore visible before it is on disk. Before returning a result that depends o
 forces a sync by running an empty synchronous transaction. Threads that wait at the same time share that sync.
 
 With synchronous replication, PostgreSQL waits indefinitely for a standby to confirm a commit. Tessera gives
-up after a timeout and returns an error, although the primary has committed. It then rejects writes until a
-standby responds. Otherwise, each failed claim would still commit and use up one of a task's attempts.
+up after a timeout and returns an error, but the write has already taken effect on the primary. A claim, for
+example, would use up a task's attempt without any worker getting the task. So after a timeout, Tessera
+rejects writes until a standby responds.
 """
 
 from __future__ import annotations
@@ -99,10 +100,10 @@ class Disk:
                 self._safe_marks = reached.marks
 
     def expects_confirmation(self, opening: Opening) -> bool:
-        """Return True if a write can go ahead without first testing the synchronous standby.
+        """Return False if commits need a synchronous standby (replica) that seems to be down.
 
-        Returns False if a standby is required but seems to be down. In that case, call `confirm()` before
-        writing, to find out with an empty commit instead of a real one.
+        In that case, call `confirm()` before writing. It tests whether the standby responds, without risking
+        any data.
         """
         self._confirms_unseen = self._confirms_unseen and bool(opening.unseen)
         return not (self.is_waiting or (opening.unseen and not self._confirms_unseen))
@@ -120,11 +121,10 @@ class Disk:
 
     @contextmanager
     def bounded(self, connection: Connection, seconds: float | None = None) -> Iterator[None]:
-        """Limit how long a commit on `connection` waits for a standby.
+        """Limit how long a commit in the `with` block waits for a standby (replica) to confirm it.
 
-        The limit is `seconds`, or less while the store is closing. At the limit, the commit returns
-        successfully but is only on the primary's disk. The caller can detect this by checking
-        `connection.warnings`.
+        The timeout is `seconds`, and is shortened while the store is closing. A commit that times out still
+        succeeds, but only on the primary. Check `connection.warnings` to detect this.
         """
         usual, ended_at = connection.on_silence, 0.0
         patience = DATABASE_WAIT_SECONDS_MAX if seconds is None else seconds
@@ -147,9 +147,9 @@ class Disk:
             connection.on_silence = usual
 
     def _end_wait(self, waiting: Connection) -> None:
-        """Make the connection `waiting` stop waiting for a standby.
+        """Interrupt the connection `waiting`, whose commit is waiting for a standby (replica).
 
-        The request goes through a second connection, because libpq's own cancel request has no timeout.
+        This uses a second connection, because libpq's own way to cancel a query has no timeout.
         """
         try:
             connection, _ = connect(self._dsn)
@@ -157,5 +157,6 @@ class Disk:
                 connection.execute(ENGINE["end_wait"].text, [waiting.process])
         except (TesseraError, psycopg.Error) as error:
             raise psycopg.OperationalError(
-                "the commit's outcome is unknown: no standby confirmed it, and it could not be interrupted"
+                "the commit's outcome is unknown: no standby confirmed it in time, and cancelling the wait "
+                "failed; check the database server and its standbys"
             ) from error

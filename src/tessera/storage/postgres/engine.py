@@ -77,8 +77,8 @@ class PostgresEngine(RemoteEngine):
     def add(self, job: Job) -> None:
         """Queue an operation to run, marking it as large if it is a bulk request with many items.
 
-        Up to two large operations run concurrently, so that this process can prepare one while the database
-        executes the other.
+        Small operations wait and are run in batches. A large operation may instead start while another is
+        running, so that this process and the database work in parallel.
         """
         if (size := self._database.hints.sizes.get(name_of(job.verb))) is not None:
             job.is_large = size(job.args[-1]) >= LARGE_BATCH_MIN

@@ -47,8 +47,9 @@ def migrate(
 ) -> None:
     """Create or upgrade the schema. The connection must not be in a transaction.
 
-    Raises `Unavailable` if the database has another program's tables, or was written by a newer Tessera.
-    Unless `whole` is False, an unfinished copy by `tessera migrate-store` is rejected too.
+    Raises `Unavailable` if the database has another program's tables, or was written by a newer Tessera. A
+    store that `tessera migrate-store` has only partly copied is rejected too. Pass `whole=False` to accept
+    it.
     """
     known = migrations(directory)
     with connection.transaction():
@@ -106,8 +107,9 @@ def _require_empty(connection: psycopg.Connection[Any]) -> None:
 def _tables(connection: psycopg.Connection[Any]) -> set[str]:
     """Return the names of the tables, views and sequences in the current schema.
 
-    This reads `pg_class` directly, so that it sees tables that another process has only just created.
+    The result includes tables that another process has only just created.
     """
+    # Query `pg_class` directly, because lookups by name use a cache that may miss new tables.
     rows = connection.execute(
         "select c.relname from pg_class c join pg_namespace n on n.oid = c.relnamespace "
         "where n.nspname = current_schema() and c.relkind in ('r', 'v', 'p', 'S')"

@@ -3,8 +3,9 @@
 An operation may act only on rows that were locked before it started to read. If it reads any other row, that
 run of the operation is discarded, the row is locked and the operation runs again.
 
-The first run stops at the first unlocked row, because most operations need only one lock. Later runs do all
-their reading first, and the missing locks are then taken together. This avoids one restart per row.
+The first run stops at the first unlocked row, because most operations need only one lock. If a rerun finds
+more unlocked rows, it keeps reading to discover them all before it is discarded. This avoids one restart per
+row.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
@@ -23,9 +24,10 @@ class Unlocked(Exception):
 
 
 class MissingLocks:
-    """The locks that one run of an operation turned out to need.
+    """The locks for rows that an operation read without having locked them.
 
-    An instance is truthy if the operation must be rerun. The engine takes these locks before the rerun.
+    The engine takes these locks and then runs the operation again. An instance is truthy if such a rerun is
+    needed.
     """
 
     __slots__ = ("_stop_early", "not_before", "serials", "statements")
@@ -40,11 +42,13 @@ class MissingLocks:
         return bool(self.serials or self.statements or self.not_before)
 
     def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Record that the operation must be rerun, with more tasks locked or with a later timestamp.
+        """Record that the current transaction read tasks that were unlocked or updated after it began.
+
+        The engine then reruns the operation that read them.
 
         Args:
             serials: The row numbers of the tasks to lock before the rerun.
-            not_before: The earliest timestamp that the rerun may use, or 0 for no limit.
+            not_before: The time of the latest such update, or 0. The rerun's clock must not be earlier.
         """
         self.serials.update(serials)
         self.not_before = max(self.not_before, not_before)
@@ -58,7 +62,7 @@ class MissingLocks:
             raise Unlocked
 
     def abort_if_any(self) -> None:
-        """Raise `Unlocked` if the running operation must be rerun, so that it stops before writing.
+        """Raise `Unlocked` if the current operation must be rerun. Call this before each write.
 
         A rerun is needed if the operation read a row without locking it, or read a row that was updated after
         the transaction's timestamp.

@@ -19,5 +19,9 @@ def alone(url: str, runtime: Runtime) -> None:
     with connection:
         while statement.one(connection.execute, {"but": ""}).value:
             if runtime.elapsed_us() > until:
-                raise Unavailable("the database is in use: first stop every node that uses it", definite=True)
+                raise Unavailable(
+                    "the database is in use, but this command needs exclusive access: first stop every node "
+                    "(Tessera service or worker) that is connected to it",
+                    definite=True,
+                )
             runtime.sleep(_POLL_SECONDS)

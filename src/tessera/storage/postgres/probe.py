@@ -32,12 +32,9 @@ class Facts(Struct, frozen=True):
 def probe(url: str, runtime: Runtime, times: Verb, nouns: Verb) -> Facts:
     """Inspect a database for `tessera doctor`, and return the findings.
 
-    Args:
-        times: A read-only function that looks for delays, such as expired leases.
-        nouns: A read-only function that checks the store's contents.
-
-    Their results go in the `Facts` fields of the same names. They run only if the database holds a complete
-    store with the current schema.
+    `times` and `nouns` are extra checks to run, each in a read-only transaction. The first measures delays,
+    such as expired leases. The second checks the stored data. Both are skipped unless the database holds a
+    complete store with the current schema.
     """
     dsn, known = Dsn(url), migrations()[-1][0]
     facts: dict[str, Any] = {"shown": dsn.shown, "schema_known": known}

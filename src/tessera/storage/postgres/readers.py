@@ -182,9 +182,11 @@ class Readers:
         return result
 
     def _await(self, tx: PostgresSnapshot, pipeline: Pipeline) -> None:
-        """Wait until the rows that a query read are durable, so that a crash cannot undo its result.
+        """Wait until every commit visible to `tx` is on disk.
 
-        With synchronous replication, raises `Unavailable` if no standby confirms the rows in time.
+        Commits become visible before they are synced, so a query could otherwise return data that a crash
+        then loses. With synchronous replication, raises `Unavailable` if no standby confirms the commits in
+        time.
         """
         disk = self._database.disk
         try:

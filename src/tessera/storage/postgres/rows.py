@@ -41,7 +41,7 @@ class Server(Row, frozen=True):
 
 
 class Opening(Row, frozen=True):
-    """The clock and replication status, read at the start of a transaction.
+    """The database's state at the start of a transaction, such as its current time.
 
     `generation` is a counter that increases whenever all processes must discard their cached rows.
     """

@@ -3,8 +3,8 @@
 This uses psycopg's pipeline mode without psycopg's cursors. A statement then costs a few µs instead of about
 100 µs. `send()` starts the queued statements without waiting, so that the client can keep working.
 
-Each round trip ends with a pipeline sync point, which lets the server time out the transaction if the client
-stalls afterwards.
+Each round trip ends with a pipeline sync point, after which the server considers the connection idle. Its
+idle-transaction timeout can then end the transaction of a stalled client.
 """
 
 from __future__ import annotations

@@ -13,11 +13,11 @@ from tessera.storage.postgres.missing_locks import MissingLocks, Unlocked
 class PostgresTransaction(RemoteTransaction):
     """One operation's view of a PostgreSQL transaction.
 
-    Reads run immediately. Writes are sent with the next round trip. A write that changes zero rows counts as
-    a conflict and aborts the commit.
+    Writes are buffered until the next round trip. A write that changes no rows counts as a conflict and
+    aborts the commit.
 
-    If the operation reads a row that it has not locked, it is stopped before it writes anything. The engine
-    then takes the lock and reruns the operation.
+    Rows must be locked before they are used. If a read returns an unlocked row, the engine stops the
+    operation before its first write, takes the lock and reruns the operation.
     """
 
     __slots__ = ("_writer", "now")
@@ -30,10 +30,9 @@ class PostgresTransaction(RemoteTransaction):
         self.renew(0)
 
     def renew(self, overdue_processed: int) -> None:
-        """Reset this object so that it can be reused for the next operation or retry.
+        """Prepare this transaction object for the next operation or retry.
 
-        `overdue_processed` carries over how many timed changes, such as expired leases, the operation has
-        already processed.
+        `overdue_processed` is how many expired leases and due retries that operation has processed so far.
         """
         self.now = self._writer.now
         self.overdue_processed = overdue_processed

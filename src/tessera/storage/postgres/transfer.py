@@ -72,7 +72,11 @@ def translate_errors() -> Iterator[None]:
 
 
 def _in_use() -> Unavailable:
-    return Unavailable("the database is in use: first stop every node that uses it", definite=True)
+    return Unavailable(
+        "the database is in use, but this command needs exclusive access: first stop every node "
+        "(Tessera service or worker) that is connected to it",
+        definite=True,
+    )
 
 
 class _Endpoint(BaseEndpoint):
@@ -116,7 +120,10 @@ class _Endpoint(BaseEndpoint):
         """
         lock = "select pg_try_advisory_lock(%s::int4, %s::int4)"
         if not self._becomes_true(lambda: self._scalar(lock, ADVISORY_CLASS, MOVING)):
-            raise Unavailable("another process is moving this store: wait for it", definite=True)
+            raise Unavailable(
+                "another process is moving this store with `tessera migrate-store`: wait for it to finish",
+                definite=True,
+            )
         others, execute = Prepared(ENGINE["others_here"]), psycopg.RawCursor(self.connection).execute
         if not self._becomes_true(lambda: not others.one(execute, {"but": _APPLICATION_NAME}).value):
             raise _in_use()
@@ -242,10 +249,10 @@ class PostgresTarget(_Endpoint):
             return readers.read(query, *args)
 
     def finish(self) -> None:
-        """Advance the id sequences and mark the copy as complete, in one transaction.
+        """Advance the id sequences and mark the store's migration as complete, in one transaction.
 
-        Each sequence continues after the highest copied id. If the store was once restored from a backup,
-        result ids also skip the range that the lost results may have used, so that no id is reused.
+        Each sequence continues after the highest copied id. Result ids also stay above any that were issued
+        before the store's last restore from a backup.
         """
         with translate_errors():
             with self.connection.transaction():

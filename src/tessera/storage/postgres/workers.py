@@ -112,10 +112,10 @@ class WorkerPool:
         self._changed.notify()
 
     def _run(self, runner: Runner, jobs: list[Job]) -> None:
-        """Run jobs and deliver their outcomes.
+        """Run a batch of queued operations and deliver their results.
 
-        A claim that found only locked tasks is retried a few times, because most locks are released quickly.
-        Only one thread per pool retries at a time, so that the other threads stay free for new jobs.
+        If a claim in the batch gets no task because the candidates are locked, it is retried a few times.
+        Only one thread per pool retries at a time, so that the others stay free for new operations.
         """
         self._execute(runner, jobs)
         blocked_claims = runner.blocked_claims(jobs)
@@ -148,10 +148,10 @@ class WorkerPool:
             self._deliver(now)
 
     def _next(self, runner: Runner) -> list[Job] | None:
-        """Wait for the next batch of operations for `runner` to run.
+        """Wait for the next batch of operations for `runner`, the calling thread's connection.
 
-        Returns None once the pool is closed and empty. Returns an empty list if `runner` should connect to
-        the database first, leaving the queued operations to a thread that is already connected.
+        Returns None once the pool is closed and empty. An empty list means: connect to the database, then
+        call again. Meanwhile, an already connected thread can take the batch.
         """
         with self._changed:
             while not (self._queue and (self._has_room() or self._is_late())):
@@ -172,18 +172,18 @@ class WorkerPool:
             return jobs
 
     def _has_room(self) -> bool:
-        """Return True if another thread may start on the queued operations now.
+        """Return True if an idle thread may start the next queued operation now.
 
-        That is the case if no thread is working. A bulk request may also start beside one working thread.
-        Small requests wait instead, so that they build up into one efficient batch.
+        Normally only one thread works at a time, so that small operations build up into efficient batches. A
+        second thread may start if the next operation is large.
         """
         return self._working == 0 or (self._working == 1 and self._queue[0].is_large)
 
     def _is_late(self) -> bool:
-        """Wait briefly, then return True if the pool is falling behind and this idle thread should help.
+        """Watch the queue briefly, and return True if the pool needs another working thread.
 
-        The pool is falling behind if its queue is long or has not moved, or if no thread is working. Only one
-        thread waits here at a time. Others get False immediately.
+        It does if the queue is long or stalled, or if no thread is working. If another thread is already
+        watching, this returns False immediately.
         """
         if self._has_standby:
             return False
@@ -237,7 +237,7 @@ class Runner:
     def blocked_claims(self, jobs: list[Job]) -> list[Job]:
         """Return the claim requests in `jobs` that got no task but may succeed if retried.
 
-        A claim skips tasks that other transactions have locked. Returns an empty list if no task was skipped.
+        A retry can help only if the last transaction skipped tasks that were locked by others.
         """
         empty = self._database.hints.empty_results
         return [job for job in jobs if isinstance(job.outcome, empty)] if self._writer.passed_over else []

@@ -1,11 +1,14 @@
 """Runs write transactions on one PostgreSQL connection.
 
-Tasks named in the requests are locked when the transaction begins, before it reads the clock. If an operation
-turns out to need other rows, the writer locks those too and reruns the operation.
+A transaction first locks the tasks named in its requests. It reads the clock afterwards, so that its
+timestamp follows any earlier change to those tasks. If an operation needs other rows, the writer locks those
+too and reruns the operation.
 
-Writes are sent with the next round trip. A write that changes no row has conflicted with another transaction,
-and causes a rollback. Task counts, events and the commit marker (a row that records the commit) are written
-last, so that contended locks are held only briefly.
+Writes are buffered and sent along with a later read or the commit. A write that changes no row has conflicted
+with another transaction, and causes a rollback.
+
+Task counts, events and a row that records the commit are written last, so that contended locks are held only
+briefly.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
@@ -191,8 +194,9 @@ class Writer(Batching):
     def _run_operation(self, job: Job, verb: Callable[..., Any], args: tuple[Any, ...]) -> Any:
         """Run an operation and return its result or error.
 
-        If the operation raises `Overdue`, process the expired leases and due retries, then rerun it. If there
-        are too many for one transaction, return `AGAIN`: the caller must commit and call this again.
+        An operation raises `Overdue` if it needs expired leases or due retries to be processed before it
+        runs. This method processes them and reruns the operation. If that work exceeds one transaction, it
+        returns `AGAIN`: commit, then call it again.
         """
         tx = self._transaction
         backlog, job.backlog = job.backlog, None
@@ -213,10 +217,9 @@ class Writer(Batching):
         return AGAIN
 
     def _locking(self, job: Job, step: Callable[[], Any]) -> Any:
-        """Call `step` until it has read only rows that this transaction has locked. Return its result.
+        """Call `step` and return its result. If it reads unlocked rows, lock them and call it again.
 
-        After each call, the rows that it was missing are locked. Three calls are normally enough. Raises
-        `LostRace` if concurrent writes keep changing which rows are needed.
+        Raises `LostRace` if concurrent writes keep changing which rows it needs.
         """
         tx = self._transaction
         for run in range(RELOCKS_MAX):
@@ -283,7 +286,8 @@ class Writer(Batching):
     def _end(self, wrote: bool) -> None:
         """Commit, and wait until the transaction's result is durable.
 
-        Even a transaction without writes may wait, because it can have read commits that are not on disk yet.
+        A transaction without writes may have to wait too, because the data that it read may not be on disk
+        yet.
         """
         assert self.pipeline is not None
         disk = self.database.disk

@@ -28,8 +28,8 @@ _IN_USE = "the store is in use: stop every process that has it open, then restor
 def refusals() -> Iterator[None]:
     """Convert SQLite and OS errors raised in the `with` block to `Unavailable`.
 
-    The block must never leave a file half changed, because most of these errors tell the caller that nothing
-    was changed.
+    The resulting error usually promises the caller that nothing was changed. Code in the block must therefore
+    never leave a file half written.
     """
     try:
         with store_files.translate_os_errors():
@@ -130,8 +130,8 @@ class DamagedTarget(Target):
 def target(path: str) -> Iterator[Target]:
     """Lock `path` for a restore, and yield an object whose `put()` installs the backup there.
 
-    The path may be unused, a store or a damaged file. Raises `Unavailable` if the store is in use, or if the
-    file is another program's database.
+    `path` need not exist. If it does, it must be a store or a damaged file. Raises `Unavailable` if the store
+    is in use, or if the file is another program's database.
     """
     if not os.path.lexists(path):
         yield Target(path)

@@ -1,7 +1,7 @@
 """Copies the write-ahead log (WAL) into the database file, which SQLite calls a checkpoint.
 
-The library and CLI checkpoint in the committing thread, once the WAL is large or holds many commits
-(`AfterCommits`). The size threshold fits about three large blobs, so that few uploads trigger a checkpoint.
+In the library and CLI, the committing thread runs a checkpoint once the WAL is large or holds many commits
+(`AfterCommits`).
 
 The service checkpoints in a background thread, so that no operation waits (`Checkpointer`). These checkpoints
 block no other connection, but under constant load the WAL keeps growing. When it gets long, the thread blocks
@@ -44,7 +44,8 @@ _BACKOFF_ROUNDS_MAX = 16  # the longest backoff, in rounds
 class AfterCommits:
     """A commit hook that runs a checkpoint when the write-ahead log (WAL) is long or has many commits.
 
-    After a checkpoint, SQLite reuses the WAL from the beginning. That keeps the file small and writes fast.
+    After a checkpoint, SQLite reuses the WAL from the beginning. That keeps the file small, which makes
+    writing faster.
     """
 
     def __init__(self, connection: apsw.Connection, moving: CheckpointLock) -> None:
@@ -118,14 +119,12 @@ class Checkpointer:
                 log.warning("the write-ahead log could not be checkpointed: %s", error)
 
     def _is_read_only(self) -> bool:
-        """Return True if the disk no longer accepts writes.
-
-        While the disk is writable, this also runs a trivial query if needed. That keeps SQLite's -shm file up
-        to date, so that reads can continue if the disk turns read-only later.
-        """
+        """Return True if the disk no longer accepts writes."""
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is not None:
             return True
+        # A reader must write to the -shm file unless a current read mark is there. Run a query to leave
+        # one, so that reads still work if the disk turns read-only later.
         if not has_read_mark(self._locks.header()):
             self._connection.execute("pragma schema_version").fetchall()
         return False
@@ -144,9 +143,10 @@ class Checkpointer:
             self._restart_wal(apsw.SQLITE_CHECKPOINT_RESTART, _RESTART_WAIT_MS)
 
     def _catch_up(self) -> None:
-        """Checkpoint and sync most of the WAL in advance, without blocking writers.
+        """Checkpoint and sync most of the write-ahead log (WAL), without blocking writers.
 
-        Restarting the WAL blocks writers. Call this just beforehand to keep that pause short.
+        Call this just before restarting the WAL. A restart blocks writers, and is quicker if little is left
+        to copy.
         """
         for _ in range(_CATCH_UPS):
             try:
@@ -159,9 +159,8 @@ class Checkpointer:
     def _sync_failed(self) -> None:
         """Exit the process after a failed sync of the database file, unless the disk has become read-only.
 
-        After a failed sync, some pages may exist only in the write-ahead log (WAL). Exiting keeps this
-        process from overwriting them there. A read-only disk cannot be overwritten, so it is safe to
-        continue.
+        After a failed sync, the write-ahead log (WAL) may hold the only copy of some pages. SQLite considers
+        those pages saved, so it would reuse the WAL and destroy them. That cannot happen on a read-only disk.
         """
         assert self._locks.index is not None
         if trouble(self._path, self._locks.index) is None:

@@ -91,8 +91,8 @@ def force_closing(connection: apsw.Connection) -> Iterator[apsw.Connection]:
 def _use_wal(connection: apsw.Connection) -> None:
     """Switch to WAL mode, retrying if another connection is doing the same.
 
-    If two connections switch concurrently, SQLite fails one of them without honoring the busy timeout. This
-    function therefore waits for the lock itself before it retries.
+    If two connections switch concurrently, SQLite fails one of them immediately, ignoring the busy timeout.
+    This function then waits for the database's write lock and tries again.
     """
     for tries_left in reversed(range(LOST_RACES_MAX)):
         try:

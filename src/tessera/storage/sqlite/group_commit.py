@@ -76,10 +76,10 @@ class GroupCommit:
         return self._leader is waiter
 
     def take(self, leader: Waiter, seconds: float) -> list[Waiter]:
-        """Collect the waiting threads whose operations the caller will run. The caller must wake them.
+        """Collect a batch of waiting threads. The caller must run their operations and wake them.
 
-        To fill the batch, this waits until it is as large as the last one, or until no thread has arrived for
-        `seconds`. The batch ends before any thread that wants the write connection to itself.
+        Waits for as many threads as the previous batch had, but gives up if none arrives for `seconds`.
+        Threads are taken in order, stopping at the first that needs exclusive use of the connection.
         """
         if len(self._waiting) < self._last_followers:
             self._wait(seconds)

@@ -57,10 +57,7 @@ _IS_LOGGED: Final = b"\x02\x02"  # bytes 18 and 19 of a database in WAL mode
 
 
 class WalPosition(Struct, frozen=True):
-    """How far SQLite's write-ahead log (WAL) has been written and checkpointed.
-
-    A query compares the positions before and after it ran, to detect whether its data was overwritten.
-    """
+    """How far SQLite's write-ahead log (WAL) has been written and checkpointed."""
 
     frames: int  # committed frames
     restarts: int  # incremented each time the WAL restarts
@@ -68,10 +65,10 @@ class WalPosition(Struct, frozen=True):
     moving: int  # frames that a checkpoint has copied or is copying
 
     def holds(self, later: WalPosition) -> bool:
-        """Return True if a query saw consistent data, given the WAL's state before and after it ran.
+        """Return True if a query's snapshot stayed intact from this WAL position until `later`.
 
-        `self` is the state before, and `later` is the state after. Returns False if a checkpoint or a WAL
-        restart may have overwritten pages that the query needed.
+        If a query loses its read lock, a checkpoint or a restart of the write-ahead log (WAL) can overwrite
+        pages that it needs. False means that this may have happened.
         """
         if later.restarts == self.restarts:
             return later.moving <= self.frames
@@ -82,8 +79,8 @@ class WalPosition(Struct, frozen=True):
 def has_read_mark(header: bytes) -> bool:
     """Return True if a new SQLite reader can start without writing to the -shm file.
 
-    `header` is that file's header. Readers normally record their position in the write-ahead log there. No
-    write is needed if the current position is already recorded, or if the whole log has been checkpointed.
+    `header` is that file's header. A reader normally writes a read mark (its position in the write-ahead log)
+    to the -shm file. It can skip this if a matching mark exists, or if the whole log has been checkpointed.
     """
     frames, _, moved, _ = _HEADER.unpack(header)
     return moved == frames or frames in _MARKS.unpack_from(header, 104)
@@ -98,7 +95,7 @@ def wal_position(header: bytes) -> WalPosition:
 class WriteLock:
     """A file lock that keeps other processes from writing to a SQLite store.
 
-    Connections within this process share the lock. SQLite's own locking keeps them from writing concurrently.
+    All connections in this process can hold it together. SQLite itself serializes their writes.
     """
 
     def __init__(self, file: int) -> None:
@@ -171,9 +168,9 @@ class LastingLocks:
             raise
 
     def join(self) -> None:
-        """Register as a user of the store's -shm file, so that no other process recreates that file.
+        """Take a shared lock on the store's -shm file, so that no other process recreates the file.
 
-        Call this after opening a connection, which creates the file.
+        Open a SQLite connection first, so that the file exists.
         """
         with _mutex:
             if self.index is None:
@@ -198,10 +195,10 @@ class LastingLocks:
         return self._header[:]
 
     def close(self, last: apsw.Connection | None = None) -> None:
-        """Release the store's file locks, close the connection `last`, then close the files.
+        """Release the store's file locks and close their file descriptors.
 
-        The locks go first so that SQLite can delete the -wal and -shm files if no other process uses the
-        store.
+        `last` is this process's last SQLite connection to the store. It is closed after the locks are
+        released, so that SQLite can delete the -wal and -shm files if the store is now unused.
         """
         # Retake SQLite's own POSIX locks, in case other code dropped them by closing one of the files. Then
         # release our OFD locks explicitly, because a child process may still share the descriptors.
@@ -262,9 +259,9 @@ def hold(path: str, make: Callable[[], None]) -> LastingLocks:
 
 
 def release_locks(locks: LastingLocks, last: apsw.Connection | None) -> None:
-    """Undo one `hold()` call. The store's file locks are released when their last user is gone.
+    """Drop one reference to a store's file locks, and release them if no references remain.
 
-    `last` is the caller's remaining SQLite connection, if any, and is closed here.
+    Also closes the connection `last`, if given.
     """
     with _mutex:
         locks.users -= 1
@@ -294,12 +291,10 @@ def _has_log(path: str) -> bool:
 
 @contextmanager
 def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
-    """Block checkpoints during a `with` block, so that they cannot overwrite a reader's snapshot.
+    """Block SQLite checkpoints in a `with` block, so that they cannot overwrite a reader's snapshot.
 
-    SQLite's read lock normally does this, but POSIX drops that lock as soon as any code in this process opens
-    and closes the same file.
-
-    Does nothing if `locks` is None, which means that this process does not have the store open.
+    SQLite's read lock is not enough: POSIX drops it as soon as any code in this process opens and closes the
+    store's files. Does nothing if `locks` is None.
     """
     if locks is None:
         yield
@@ -313,20 +308,20 @@ def block_checkpoints(locks: LastingLocks | None) -> Iterator[None]:
 
 
 def name_lock_offset(path: str) -> int:
-    """Return which byte of the database file to lock, to announce which -shm file this process uses.
+    """Return the offset of a lock byte that identifies the store's -shm file.
 
-    The offset is a hash of the -shm file's inode. A process that opens the store under another name, such as
-    a hard link, gets its own -shm file and locks a different byte. Other processes can thus detect this
-    unsafe situation.
+    Every process locks this byte of the database file. Opening a store under two names, such as hard links,
+    creates two -shm files and can corrupt it. The processes then lock different bytes, which reveals the
+    problem.
     """
     index = identity(f"{path}-shm")
     return NAMES.start + (0 if index is None else zlib.crc32(str(index[1]).encode()))
 
 
 def opened(path: str) -> int:
-    """Open a file and return its descriptor.
+    """Open one of a store's files and return its descriptor.
 
-    If the file is not writable, open it read-only, so that the store can still be queried.
+    Falls back to read-only mode if the file is not writable, so that queries still work.
     """
     with translate_os_errors():
         try:

@@ -1,7 +1,7 @@
 """Finds the processes that are using a store, from the kernel's lock table. Linux only.
 
-This never opens the store's files, because closing any descriptor of a file drops all of the process's POSIX
-locks on it.
+This module never opens the store's files. Closing them again would drop all POSIX locks that the calling
+process holds on them, including SQLite's.
 """
 
 from __future__ import annotations

@@ -7,16 +7,14 @@ keeps running.
 On a fast disk, the transaction stays open while operations keep arriving. The loop's own thread commits,
 syncs and responds. A separate sync thread would be slower, because of contention for the GIL.
 
-On a slow disk, a separate thread syncs while the loop keeps running operations. Clients tend to send their
-requests in waves, which would leave the loop idle during each sync. A busy turn therefore commits the first
-half of its operations, and runs the second half while the first is being synced.
+On a slow disk, a separate thread syncs. If all clients were waiting for the same sync, the loop would have
+nothing to do. So a busy turn commits half of its operations, and runs the other half during the sync.
 
 Claims have low priority. They run and respond after the other operations in their turn. Each turn runs only a
 few claims, so that new requests are read in between.
 
-Heartbeats have high priority. The first heartbeat after a turn runs and syncs as soon as it arrives. Further
-heartbeats wait for the next turn and are committed with it, so that a burst of heartbeats still shares a
-commit.
+Heartbeats have high priority. Once per turn, a heartbeat is run and synced as soon as it arrives. Any others
+wait for the next turn, so that a burst of heartbeats still shares a commit.
 
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
@@ -133,7 +131,7 @@ class LoopEngine:
     def close(self) -> None:
         """Run the queued operations in one last transaction, and close the store.
 
-        Operations beyond the maximum batch size fail with `Unavailable`.
+        If too many are queued for one transaction, the rest fail with `Unavailable`.
         """
         if self._closed:
             return
@@ -222,7 +220,7 @@ class LoopEngine:
     def _run_immediately(self, job: Job) -> None:
         """Run a high-priority operation now, commit it, sync the disk and deliver its outcome.
 
-        The same commit and sync also complete any operations that had already run.
+        Operations that were waiting for a commit or sync get their outcomes too.
         """
         self._ran_urgent = True
         self._queue.appendleft(job)
@@ -238,7 +236,7 @@ class LoopEngine:
     def _run_queued(self, number: int) -> None:
         """Run up to `number` queued operations, but no more than fit in one transaction.
 
-        A quarter of the batch is reserved for waiting low-priority operations, so that they cannot starve.
+        Low-priority operations can always use a quarter of the batch, so that they do not starve.
         """
         number = min(number, BATCH_OPERATIONS_MAX)
         low_priority = min(len(self._low_priority), max(number - len(self._queue), number // 4))
@@ -315,7 +313,7 @@ class LoopEngine:
             self._loop.call_soon_threadsafe(self._deliver_synced)
 
     def _deliver_synced(self) -> None:
-        """If the background sync has finished, deliver the outcomes that were waiting for it.
+        """If the background disk sync has finished, return the synced operations' results to callers.
 
         It is safe to call this at any time.
         """

@@ -76,7 +76,9 @@ def schema(known: list[Migration], file: Path = SCHEMA) -> str:
     text = file.read_text(encoding="utf-8")
     named = _VERSION.match(text)
     if named is None:
-        raise ValueError(f"{file.name} must start with its version, for example: -- Version 1 of the store")
+        raise ValueError(
+            f"the SQL in {file.name} must start with its version, for example: -- Version 1 of the store"
+        )
     return "\n".join([text, *(later for version, _, later in known if version > int(named[1]))])
 
 

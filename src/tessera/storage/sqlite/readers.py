@@ -47,8 +47,8 @@ class SqliteSnapshot(ReadOnly):
 class _SnapshotLost(Exception):
     """SQLite overwrote data that a query was still reading, so the query must be rerun.
 
-    A file lock normally prevents this. The lock is lost if other code in this process opens and closes the
-    store's files.
+    A file lock normally prevents this. But POSIX drops all of a process's locks on a file when any code in
+    the process closes that file.
     """
 
 
@@ -65,11 +65,10 @@ class Reader:
         self.durable_version: int | None = None
 
     def read(self, query: Verb, runtime: Runtime, args: tuple[Any, ...]) -> Any:
-        """Run a query in its own transaction and return its result.
+        """Run a query in its own transaction, and return the result once the data behind it is on disk.
 
-        Commits are visible before they are synced, so this waits until the data that it read is on disk. In
-        the rare case that SQLite overwrites the data during the query, the query is rerun with checkpoints
-        blocked.
+        Rarely, a query loses its file lock, and a SQLite checkpoint overwrites its snapshot. The query is
+        then rerun with checkpoints blocked.
         """
         try:
             result, version = self._run_query(query, runtime, args)
@@ -107,7 +106,8 @@ class Reader:
     def _begin(self) -> tuple[bytes, int]:
         """Begin a read transaction. Return the -shm file's header and the time of the store's last write.
 
-        The caller compares the header with a later one, to detect whether its snapshot was overwritten.
+        After the query, compare the header with the current one to detect whether a SQLite checkpoint
+        interfered.
         """
         for tries_left in reversed(range(LOST_RACES_MAX)):
             before = self._locks.header()
@@ -185,7 +185,8 @@ class Readers:
     def close(self) -> None:
         """Wait for running queries, then close all readers.
 
-        The wait has a timeout, because an interrupt may have prevented a reader from returning to the pool.
+        The wait has a timeout, because a `KeyboardInterrupt` can keep a reader from ever returning to the
+        pool.
         """
         self._closed = True
         self._take_all()

@@ -103,13 +103,12 @@ class DirectEngine:
         return SqliteLoopWrites(self, loop, threads)
 
     def run_together(self, jobs: list[Job], *, wait: bool) -> None:
-        """Run the write operations in `jobs` as a batch, without waiting for them to reach the disk.
+        """Run the write operations in `jobs` as a batch, without syncing them to disk.
 
-        Each `job.outcome` must be `AGAIN` on entry, and is replaced by the job's result or error. A job whose
-        outcome is still `AGAIN` has not finished and must be run again.
+        Set each `job.outcome` to `AGAIN`, meaning "not finished", before the call. Finished jobs get their
+        result or error instead. The caller must run the others again.
 
-        If the shared transaction fails, the jobs are retried one by one. If `wait` is False, this neither
-        retries nor waits for a lock.
+        If `wait` is True, this waits for the write lock, and retries a failed batch one job at a time.
         """
         alone = Waiter(None)
         try:
@@ -146,10 +145,10 @@ class DirectEngine:
             self._group_commit.leave(alone)
 
     def before_fork(self) -> None:
-        """Wait until no other thread is using SQLite, and block those threads until the fork is done.
+        """Wait for running SQLite calls to finish, and block new ones until the fork is done.
 
-        The wait has a timeout. It can expire if, for example, the forking thread is itself in the middle of a
-        SQLite call.
+        If the wait times out, the fork goes ahead, but the child cannot open this store. That happens if, for
+        example, the forking thread is itself in a SQLite call.
         """
         self._is_paused = self._group_commit.join(self._forking, LOOK_SECONDS_MAX)
         self._held = self._readers.hold() if self._closed_reason is None else []

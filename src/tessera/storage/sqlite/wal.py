@@ -1,8 +1,10 @@
 """Tracks how much of the write-ahead log is on disk.
 
 A commit does not sync the disk. Instead, each commit gets a number. A caller that needs durability waits
-until a sync has covered that number, and one sync covers all earlier commits. Other processes' commits may
-not be synced either, so they are numbered and waited for in the same way.
+until a sync has covered that number, and one sync covers all earlier commits.
+
+Data written by another process might not be on disk yet. A caller that reads such data gives that commit a
+number too, and waits in the same way.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ class Wal:
             os.close(directory)
 
     def commit(self) -> int:
-        """Assign the next sequence number to a commit that was just made or seen, and return it.
+        """Assign the next sequence number to a new commit by this or another process, and return it.
 
         Pass the number to `cover()` to wait until that commit is on disk.
         """
@@ -70,8 +72,7 @@ class Wal:
     def close(self) -> None:
         """Sync all commits, then close the file.
 
-        Syncing first satisfies every thread that is waiting for a sync, so none of them uses the closed file
-        descriptor.
+        After that sync, no waiting thread needs the file descriptor, so it is safe to close.
         """
         self.cover(self.committed)
         with self._lock:

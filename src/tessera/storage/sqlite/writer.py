@@ -52,9 +52,9 @@ class SqliteTransaction(PendingTransaction):
         self.renew(0)
 
     def renew(self, overdue_processed: int) -> None:
-        """Reset this object so that it can be reused for the next operation or retry.
+        """Prepare this transaction object for the next operation or retry.
 
-        `overdue_processed` is the operation's running total of expired leases and due retries handled.
+        `overdue_processed` is how many expired leases and due retries that operation has processed so far.
         """
         self.now = self._writer.clock.instant()
         self.overdue_processed = overdue_processed
@@ -204,16 +204,17 @@ class Writer:
     def attempt(self, jobs: list[Job]) -> None:
         """Run the operations in `jobs` in the open transaction, and store each result or error on its job.
 
-        An operation may first have to process more expired leases or due retries than fit in one transaction.
-        Its outcome is then `AGAIN`: commit, and run the job again.
+        If `job.outcome` is `AGAIN`, the job needs more than one transaction. The caller must commit and pass
+        that job in again.
         """
         run_grouped(jobs, self._run_operation)
 
     def _run_operation(self, job: Job, verb: Verb, args: tuple[Any, ...]) -> Any:
         """Run an operation and return its result or error.
 
-        If the operation raises `Overdue`, process the expired leases and due retries, then rerun it. If there
-        are too many for one transaction, return `AGAIN`: the caller must commit and call this again.
+        An operation raises `Overdue` if it needs expired leases or due retries to be processed before it
+        runs. This method processes them and reruns the operation. If that work exceeds one transaction, it
+        returns `AGAIN`: commit, then call it again.
         """
         tx = self._transaction
         tx.passed_over.clear()
@@ -240,8 +241,8 @@ class Writer:
     def commit(self) -> int:
         """Write the buffered counters and events, and commit. Return a commit number.
 
-        Pass the number to `Wal.cover` before delivering any operation's result. If nothing was written, the
-        number is that of the latest commit visible to the transaction.
+        The commit is not on disk yet. Before returning results to callers, wait for the sync with
+        `Wal.cover(number)`. If nothing was written, the number is that of the latest visible commit.
         """
         pending = self.pending
         if self.watch is not None and (pending.ready or pending.events or self._foreign):
