@@ -83,12 +83,12 @@ def test_only_parked_tasks(harness: StoreHarness) -> None:
     for task_id in ("ready", "dependent", "done", "dead", "cancelled", "parent", "leased"):
         error = refused(harness, "invalid_state", harness.store.resume, task_id, 1)
         has_ended = task_id in ("done", "dead", "cancelled")
-        advice = f"it is {task_id}, so" if has_ended else "it is not waiting for an answer yet. Try again"
-        assert error.detail.startswith(f"the task is not parked: {advice}")
+        advice = f": it has ended ({task_id})" if has_ended else " yet: try again"
+        assert error.detail.startswith(f"the task is not waiting for an answer{advice}")
     resumed = harness.parked().task_id
     harness.store.resume(resumed, 1)
     error = refused(harness, "invalid_state", harness.store.resume, resumed, 2)
-    assert error.detail == "the task is not parked: it was already resumed and needs no further answer"
+    assert error.detail == "the task is not waiting for an answer: it was already resumed"
 
 
 def test_a_park_whose_time_is_up(harness: StoreHarness) -> None:

@@ -1,6 +1,6 @@
-"""Operations on the context that passes between workers: notes, instructions and questions.
+"""Operations on the notes, instructions and questions that a worker receives with a task.
 
-`tessera.queue.handover` assembles this context for a lease.
+`tessera.queue.handover` collects them when the task is claimed.
 
 Why: docs/decisions/leases-and-claims.md#handover-belongs-to-the-task
 """

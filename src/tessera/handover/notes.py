@@ -21,7 +21,8 @@ from tessera.storage.port import Transaction
 def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) -> Note:
     """Add a note to a task, even a finished one, or to a queue.
 
-    The note is delivered with later leases of that task, or of every task in that queue.
+    Workers that claim the task later receive the note. A note on a queue goes out with every task in that
+    queue.
     """
     text_sizes.check_text_size(request.text, "text", NOTE_BYTES_MAX)
     if (request.task_id is None) == (request.queue is None):

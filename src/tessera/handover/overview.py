@@ -1,7 +1,6 @@
-"""The `overview` and `handover` operations.
+"""Operations that summarize tasks and show what a task's next worker will receive.
 
-`overview` lists task summaries. `handover` returns the notes, questions, instructions and checkpoint that a
-task's next worker receives.
+`overview` lists the summaries. `handover` returns a task's notes, questions, instructions and saved progress.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
 def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQuestion) -> Question:
     """Answer a question, regardless of its task's state.
 
-    If the task is parked waiting for this answer, the task resumes. The API key that asked the question
+    If the task has stopped to wait for this answer, the task resumes. The API key that asked the question
     cannot answer it, unless the key is an admin key. An answer cannot be changed.
     """
     document = canonical(request.answer, "answer", INPUT_BYTES_MAX)

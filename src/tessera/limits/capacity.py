@@ -1,7 +1,8 @@
 """Decide whether a task may start, or is blocked by a limit, a pause or a lock.
 
-A task is also blocked if it would take a resource that an earlier task is waiting to lock. Tasks that have
-the same priority and requirements form a *task group*, and are checked together.
+Locks are fair: if a task is waiting to lock `db`, the tasks behind it that need `db` are blocked too.
+
+Tasks with the same priority and requirements form a *task group*, and are checked together.
 
 The code that claims tasks and the code that counts blocked tasks both use this module, so the two always
 agree.
@@ -35,7 +36,8 @@ Group = TypeVar("Group", bound=GroupRow)
 class Hold(Struct, frozen=True):
     """The reason why a task cannot start yet: it must wait for `resource`.
 
-    `mark` is the access that the task needs, such as `+` (shared) or `!` (exclusive).
+    `mark` says how the task wants to use the resource, such as `+` for shared use or `!` for an exclusive
+    lock.
     """
 
     resource: str
@@ -45,11 +47,10 @@ class Hold(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The name of the wait list that the blocked tasks join.
+        """The name under which the database lists the tasks that are waiting for this resource.
 
-        Usually this is the resource's name, such as `db`. Waits that involve a lock have their own lists,
-        named resource + `*` + access mode. For example, `db*!` is the list for exclusive (`!`) access to
-        `db`.
+        This is usually just the resource's name, such as `db`. Waits that involve a lock get a suffix: tasks
+        that want to lock `db` are listed under `db*!`.
         """
         return self.resource if self.mark == TOGETHER and not self.after else f"{self.resource}*{self.mark}"
 
@@ -57,9 +58,8 @@ class Hold(Struct, frozen=True):
     def needle(self) -> str:
         """A substring that SQL searches for to find the tasks that need this resource.
 
-        Each task stores its resources as a JSON array, such as `["+api","+db"]`, where `+` means shared
-        access. The substring for shared access to `db` is `,"+db"`. The query replaces the array's `[` with a
-        comma, so that the first entry can match too.
+        A task's resources are stored as JSON, such as `["+api","+db"]`. The query replaces the `[` with a
+        comma, so that every entry starts with one, and then searches for a string such as `,"+db"`.
         """
         return "," + json_text((INSIDE if self.mark == USED_INSIDE else self.mark) + self.resource)
 
@@ -73,8 +73,9 @@ class Capacity:
     def __init__(self, tx: Transaction, queue: QueueRow, *, claims: SharedResources | None = None) -> None:
         """Load the queue's limits, and the current usage of the queue and of each task kind.
 
-        When claiming tasks, pass `claims`, the transaction's cache of cross-queue limits. This object then
-        locks every row that it reads. Omit `claims` for read-only use.
+        Args:
+            claims: The usage of the cross-queue limits. Pass it only when claiming tasks, because it also
+                turns on database row locking.
         """
         locking = claims is not None
         self.shared = claims or SharedResources(tx)
@@ -93,10 +94,8 @@ class Capacity:
     def read(self, groups: Sequence[GroupRow]) -> list[str]:
         """Load the usage of the resources that the tasks in `groups` need.
 
-        Return the names that had not been loaded before this call.
-
-        On PostgreSQL, another transaction may have locked a resource's row. Only the first call waits for
-        such rows. Later calls leave them unloaded, because taking locks out of order could deadlock.
+        Return the resource names that were not loaded before this call. On PostgreSQL, a resource may stay
+        unloaded if another transaction has locked its row.
         """
         names = {name for group in groups for _, name in resources.marked(group.uses)}
         new = sorted(name for name in names if ("", name) not in self.usages)
@@ -104,6 +103,8 @@ class Capacity:
         if self.shared.rules and new:  # one claim can name several queues, in any order
             self._may_wait = self._may_wait and not self.shared.has_locked_rows
             self.shared.has_locked_rows = True
+        # Only the first batch of rows may wait for locks. Waiting for a later batch would take locks out of
+        # order, which could deadlock.
         statement = "resource_states" if self._may_wait else "resource_states_unless_locked"
         self._may_wait = self._may_wait and not new
         for part in in_parts(new):
@@ -128,10 +129,10 @@ class Capacity:
         return known or usage_of(self._tx, self.rules, row, self.shared.usages.get(row.resource))
 
     def free(self, groups: Sequence[Group]) -> list[Group]:
-        """Return the groups of tasks whose next task may start now.
+        """Filter `groups`, keeping each group if its first task may start now.
 
-        Call `read(groups)` first. A resource that blocks many groups is remembered in `self.skipped`, so that
-        later queries can leave out the tasks that need it.
+        A group is a set of tasks that need the same resources. Call `read(groups)` first. Resources that
+        block many groups are added to `self.skipped`, which later SQL queries use as a filter.
         """
         holds = [self.hold(group) for group in groups]
         blocking = Counter(hold for hold in holds if hold is not None)
@@ -141,9 +142,9 @@ class Capacity:
         return [group for group, hold in zip(groups, holds, strict=True) if group.head and hold is None]
 
     def skip(self) -> str | None:
-        """Return a JSON query parameter that filters out tasks already known to be blocked.
+        """Encode `self.skipped` as an SQL parameter that excludes tasks waiting for a busy resource.
 
-        Return None if there is nothing to filter out.
+        Return None if `self.skipped` is empty.
         """
         return json_text([(hold.needle, hold.after) for hold in self.skipped]) if self.skipped else None
 
@@ -160,12 +161,12 @@ class Capacity:
         return self._hold(name, mark, NEVER_US, rank) if rank < group.head else None
 
     def last_admitted(self, uses: str) -> str:
-        """Return the last queue position from which a task may start using the resources in `uses`.
+        """Return the sort key of the first task that is waiting to lock a resource in `uses`.
 
-        Tasks must not overtake a task that is waiting to lock one of these resources, so the result is the
-        waiting task's sort key. If no task is waiting, return `LAST`, which sorts after every key.
+        Tasks that sort after this key must wait their turn for those resources. If no task is waiting, return
+        `LAST`, which sorts after every key.
 
-        This checks only reservations. First check that the resources themselves are available.
+        This does not check whether the resources are free.
         """
         return self._first_request(uses)[0]
 
@@ -175,8 +176,8 @@ class Capacity:
         """Return the earliest time at which a task may start, or 0 if it may start now.
 
         Args:
-            targets: The task's queue, kind and resources, each with an access mode (shared or exclusive).
-            tried: Simulated usage that overrides the real usage, to test whether one more task would fit.
+            targets: The limits to check, in the format that `used_by` returns.
+            tried: What the usage would be if the tasks chosen so far had started. Overrides the real usage.
         """
         latest = 0
         for mark, target in targets:
@@ -207,27 +208,25 @@ class Capacity:
         return hold
 
     def _hold(self, name: str, mark: str, until: int, after: str = "") -> Hold:
-        """Build a `Hold`, which records that a task must wait for the resource `name`.
-
-        A lock on a parent such as `src` blocks every task that uses `src/api`, so the mark becomes
-        `USED_INSIDE`. A pause on `src` blocks only the tasks that lock `src/api`, so the mark stays `INSIDE`.
-        """
+        """Build a `Hold`, which records that a task must wait for the resource `name`."""
+        # `INSIDE` means that the task locks a part of `name`, such as `src/api` in `src`. A pause on `src`
+        # blocks only such tasks. A lock on `src` (no known end time) also blocks tasks that use `src/api`
+        # without locking it, so the hold is widened to `USED_INSIDE`.
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:
-        """Return True if SQL can safely filter out the tasks that `hold` blocks.
+        """Return True if the tasks that `hold` blocks can be filtered out in SQL.
 
-        Return False if the tasks are waiting to lock something under the resource, such as `src/api` under
-        `src`. The SQL filter would also match tasks that only share `src/api`, and those may be able to
-        start.
+        A pause on `src` blocks tasks that lock `src/api`, but not tasks that use `src/api` without a lock.
+        SQL cannot tell the two apart, so the result is False in that case.
         """
         return hold.mark != INSIDE
 
 
 def used_by(uses: str) -> list[tuple[str, Target]]:
-    """List the resources in a task's `uses` column, as keys for looking up their limits.
+    """Decode a task's `uses` column into one (access mode, limit key) pair per resource.
 
-    For example, shared (`+`) use of `db` gives `[("+", ("", "db"))]`. The empty string stands for "no task
-    kind".
+    The access mode is a character, such as `+` for shared use. Limits are looked up by (task kind, resource),
+    so the key for the resource `db` is `("", "db")`.
     """
     return [(mark, ("", name)) for mark, name in resources.marked(uses)]

@@ -95,9 +95,11 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: PauseStarts) -> PausedStarts:
     """Temporarily stop a queue's tasks from starting, optionally only for one kind or resource.
 
-    Use this when a provider reports a rate limit. Existing leases continue. Only an admin key can shorten a
-    pause, or end it with `seconds` set to 0. For other keys, a shorter pause has no effect. If the resource
-    has a shared limit, the pause applies to all queues.
+    Use this when a provider reports a rate limit. Existing leases continue. If the resource has a shared
+    limit, the pause applies to all queues.
+
+    If a longer pause is already in effect, it is kept unless you use an admin key. An admin key can also end
+    a pause by setting `seconds` to 0.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     _check_single_target(request.kind, request.resource)
@@ -106,7 +108,7 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
         grants.require_task_access(caller, queue.name, request.kind)
     elif caller.kinds is not None and request.resource is None:
         raise Forbidden(
-            "the API key covers only some task kinds, so it cannot pause the whole queue: specify a kind"
+            "cannot pause the whole queue: the API key is restricted to some task kinds, so specify a kind"
         )
     check_pause_length(caller, request.seconds)
     if not request.seconds:
@@ -142,20 +144,23 @@ def check_pause_length(caller: Caller, seconds: float) -> None:
 
 
 def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
-    """Choose what to pause when a worker releases a task and asks for a pause.
+    """Choose which tasks to pause when a worker releases `task` and asks for a pause.
 
-    The first of these that exists is chosen: `resource`, the task's non-exclusive resources, or the task's
-    kind. Each target is returned as `("", resource)` or `(kind, "")`.
+    Return a list of (kind, resource) pairs, in which the unused half is "":
+
+    - If `resource` is given, pause the tasks that use it.
+    - Otherwise, pause the tasks that share a resource with `task`. Its exclusive locks are ignored.
+    - If `task` has no shared resources, pause the tasks of the same kind.
     """
     shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
     return [("", name) for name in shared] or [(task.kind, "")]
 
 
 def lock_for_release(tx: Transaction, task: TaskRow, targets: list[tuple[str, str]]) -> None:
-    """Lock the database rows needed to release `task` and pause the resources in `targets`.
+    """Take the database row locks for a release of `task` that also pauses other tasks.
 
-    Call this before reading those rows. They are locked in the same order as during a claim, which avoids a
-    deadlock on PostgreSQL.
+    `targets` is the result of `pause_targets`. Call this before reading the usage of those resources. Rows
+    are locked in the same order as during a claim, which avoids a deadlock on PostgreSQL.
     """
     paused = {resource for _, resource in targets if resource}
     if paused and task.uses is not None:
@@ -289,7 +294,7 @@ def _used(tx: Transaction, rules: Rules, shared: SharedResources, row: LimitStat
 def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     queue = tasks.accessible_queue(tx, caller, name)
     if queue.workspace_id is not None:
-        raise Forbidden("limits and pauses are not supported for a tenant's private (workspace) queue")
+        raise Forbidden("limits and pauses are not supported in a queue that belongs to a workspace")
     return queue
 
 

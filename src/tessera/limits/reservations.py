@@ -1,10 +1,10 @@
 """Prevent starvation of tasks that need an exclusive lock.
 
-A task that is waiting for a lock reserves it by storing a *lock request*. Tasks further back in the queue
-then cannot take the resource first.
+A task that is waiting to lock a resource reserves the resource by storing a *lock request*. Tasks further
+back in the queue then have to wait their turn.
 
-A reservation is ignored while the task is paused, or while no worker is polling for tasks of its kind.
-Otherwise a task that never runs could block others forever.
+A task that cannot run must not block others forever. Its reservation is therefore ignored while the task is
+paused, or while no worker is polling for that kind of task.
 
 Why: docs/decisions/limits.md#a-waiting-lock-is-reserved
 """
@@ -107,8 +107,8 @@ class Reservations:
     def note_claim(self, lanes: Collection[int]) -> None:
         """Record that a worker is polling for the tasks in `lanes`.
 
-        A lane is the set of a queue's tasks that have the same kind and effect class. A task can reserve a
-        lock only while workers poll its lane. Otherwise a task that never runs could block others.
+        A lane is a queue's tasks of one kind with the same allowed side effects. Tasks that no worker polls
+        for would never run, so they lose their place in line for locks.
         """
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
@@ -116,10 +116,9 @@ class Reservations:
             self._read(sorted(self._first))
 
     def read(self, used: Iterable[tuple[str, str]]) -> None:
-        """Load the lock requests that could block tasks from using these resources.
+        """Load the first task in line to lock each resource in `used`, for later calls to `first`.
 
-        `used` holds (access mode, resource name) pairs, such as `(ALONE, "db")` for an exclusive lock on
-        `db`.
+        `used` holds (access mode, resource name) pairs, such as `("+", "db")` for shared use of `db`.
         """
         if self._requesting:
             wanted = {conflict for mark, name in used for conflict in _conflicting(mark, name)}
@@ -128,18 +127,20 @@ class Reservations:
     def first(self, mark: str, name: str) -> str:
         """Return the sort key of the first task that is waiting to lock the resource `name`.
 
-        `mark` is the access that the caller wants, such as `+` (shared) or `!` (exclusive). Only locks that
-        conflict with that access count. If no task is waiting, return `LAST`, which sorts after every key.
-        Load the resource with `read` first.
+        If no task is waiting, return `LAST`, which sorts after every key. Call `read` first.
+
+        Args:
+            mark: How the caller wants to use the resource. With `ALONE` (exclusively), waiting locks on
+                sub-resources such as `db/users` are also considered.
         """
         return (
             min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
         )
 
     def write(self) -> None:
-        """Renew the lock reservations of the tasks that this transaction's workers could run.
+        """Save which kinds of task were just polled for, as recorded by `note_claim`.
 
-        A waiting task's reservation expires unless workers keep polling for tasks of its kind.
+        A task that is waiting for a lock keeps its place in line only while workers keep polling for it.
         """
         due = self._tx.now + CLAIM_RECORD_US
         for lane in self._requesting:
@@ -196,7 +197,7 @@ def withdraw(tx: Transaction, tasks: Sequence[Requesting]) -> None:
 
 
 def recheck(tx: Transaction, queue: int) -> None:
-    """Make the queue's next claim recheck every task that is waiting for a lock.
+    """Flag the tasks in `queue` that are waiting for a lock, so that they are checked again.
 
     Call this when the first task in line for a lock may have lost its place, for example because it was
     paused. The tasks behind it may now be able to start.
@@ -209,8 +210,8 @@ def recheck(tx: Transaction, queue: int) -> None:
 def recheck_from(tx: Transaction, queue: int, other: int) -> None:
     """Schedule a recheck of the tasks in `queue` that are waiting for a lock.
 
-    Call this when a resource that both queues use is paused or resumed in the queue `other`. The recheck runs
-    in a later transaction, because updating both queues in one could deadlock on PostgreSQL.
+    Call this when the queue `other` pauses or resumes a resource that `queue` also uses. The recheck runs in
+    a later transaction, because updating both queues in one could deadlock on PostgreSQL.
     """
     tx.write("note_lane_claimed", queue=queue, resource=f"{LANE}queue {other}", due=tx.now)
     tx.alarm(queue, tx.now)
@@ -224,9 +225,12 @@ def _locks(task: Requesting) -> list[tuple[str, str]]:
 
 
 def _conflicting(mark: str, name: str) -> tuple[str, ...]:
-    """Return the keys of the lock requests that would block access to the resource `name`.
+    """Return the keys under which to look up waiting locks that conflict with a use of `name`.
 
-    Any access to `src` is blocked by a request to lock `src` (key `!src`). Exclusive access (`mark` is
-    `ALONE`) is also blocked by a request to lock a child such as `src/api` (key `/src`).
+    For the resource `src`, the keys are:
+
+    - `!src`, for tasks waiting to lock `src` itself.
+    - `/src`, for tasks waiting to lock a part of it, such as `src/api`. This key is included only if the
+      caller wants `src` exclusively (`mark` is `ALONE`).
     """
     return (ALONE + name, INSIDE + name) if mark == ALONE else (ALONE + name,)

@@ -4,7 +4,7 @@ Each name starts with a *mark*, one character that gives the task's access mode:
 
 - `+db`: the task shares `db` with other tasks.
 - `!db`: the task needs an exclusive lock on `db`.
-- `/db`: the task uses a part of `db`, such as `db/users`. This entry lets a lock on `db` block the task.
+- `/db`: the task uses a part of `db`, such as `db/users`, so it must wait while `db` is locked.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ class GroupedRow(ReadyRow, frozen=True):
 
 
 class GroupRow(Row, frozen=True):
-    """A task group: tasks that the same limits and locks apply to, and so are checked together.
+    """A task group: a set of tasks that are checked against limits and locks as one unit.
 
     The tasks have the same queue, kind, priority, resources and allowed side effects.
     """
@@ -39,9 +39,11 @@ class WaitingGroup(GroupRow, frozen=True):
 
 
 class NamedRank(Row, frozen=True):
-    """The name of a resource's wait list, with the sort key of the first task on that list.
+    """The position in the queue of the first task that is waiting for a resource.
 
-    `rank` is the sort key, or None if no task is waiting.
+    Attributes:
+        name: Identifies the resource, such as `db`.
+        rank: A string that sorts tasks in the order in which they are claimed. None if no task is waiting.
     """
 
     name: str
@@ -49,7 +51,7 @@ class NamedRank(Row, frozen=True):
 
 
 class LaneRow(Row, frozen=True):
-    """A lane: the tasks in a queue that have the same kind and the same effect class.
+    """A lane: the tasks in a queue that have the same kind and the same allowed side effects.
 
     Workers filter tasks by these two properties, so a worker accepts either a whole lane or none of it.
     """

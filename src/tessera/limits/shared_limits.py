@@ -37,7 +37,7 @@ def define_shared_limit(
 
     If you omit both `at_once` and `per_minute`, only pauses are shared: pausing the resource in one queue
     pauses it in all queues. Existing leases continue, and count towards the limit. Each queue's own limits
-    apply as well. Repeating a definition changes nothing.
+    apply as well. Repeating the request with the same values changes nothing.
     """
     _require_admin_of_all_queues(caller)
     row = SharedLimitRow(request.resource, request.at_once, request.per_minute)
@@ -77,8 +77,8 @@ def shared_limits(
 ) -> SharedLimits:
     """Get the limits that apply across all queues, and the usage of each limited resource.
 
-    This needs an admin key that covers all queues. The usage is paginated. Looking up only the limit for one
-    `resource` does not need an admin key.
+    The usage is paginated. If you specify `resource`, only that resource's limit is returned. Without
+    `resource`, you need an admin key for all queues.
     """
     if request.resource is not None:
         rule = SharedRules(tx).of(request.resource) if grants.sees_workspace(caller, None) else None
@@ -120,10 +120,10 @@ def _used(name: str, usage: SharedUsage, now: int) -> InUse:
 
 
 def _affected_queues(tx: Transaction) -> list[int]:
-    """Return the queues that a change to a cross-queue limit could affect.
+    """Lock the cross-queue limits, and return the ids of the queues that they could affect.
 
-    These are all the queues that have limit checks turned on. This also takes the database lock on
-    cross-queue limits, and so waits for running claims to finish.
+    Taking the lock waits for running claims to finish. Queues that have never used limits or resources are
+    left out.
     """
     shared_usage.lock(tx)
     return [queue.queue for queue in tx.all("all_queues") if queue.limited]

@@ -68,11 +68,9 @@ class SharedUsage:
         return copy(self)  # `start` replaces the attributes that it changes
 
     def update(self, row: LimitStateRow) -> None:
-        """Replace one queue's counters with the newer `row`, and adjust the total for all queues.
-
-        On PostgreSQL, another transaction can end a lease after the counters were loaded. If that lease still
-        counted, it could mark tasks as blocked, and nothing would ever unblock them.
-        """
+        """Replace one queue's counters with the newer `row`, and adjust the total for all queues."""
+        # On PostgreSQL, another transaction can end a lease after the counters were loaded. With the stale
+        # total, we could mark tasks as waiting for that lease to end, and nothing would ever unblock them.
         if (old := self.rows.get(row.queue)) is not None:
             self.leased += row.leased + row.alone - old.leased - old.alone
             self.rows[row.queue] = row
@@ -86,11 +84,12 @@ class SharedUsage:
         return bool({*self._users, *self.started_in, *(turn.queue for turn in self.turns)} - {queue})
 
     def opens_at(self, queue: int, mark: str, now: int) -> int:
-        """Return the earliest time at which `queue` can start another task that uses the resource.
+        """Return the earliest time at which this cross-queue limit lets `queue` start another task.
 
-        Return 0 if the task may start now. Return `NEVER_US` (time unknown) if a lease must end first, or if
-        other queues are ahead in line. `mark` is the task's access mode, such as `+` (shared) or `!`
-        (exclusive).
+        Return 0 if a task may start now. Return the constant `NEVER_US` if the time is unknown, because a
+        running task must end first or other queues have waited longer.
+
+        `mark` says how the task uses the limited resource, such as `+` (shared) or `!` (exclusive).
         """
         if mark == USED_INSIDE:
             return 0
@@ -106,9 +105,9 @@ class SharedUsage:
         return NEVER_US if ahead >= self._free_slots(now) else 0
 
     def start(self, queue: int, now: int) -> None:
-        """Count a task in `queue` as started.
+        """Count one more running task from `queue` against this cross-queue limit.
 
-        Queues take turns using the resource, so `queue` also gives up its place in line.
+        If `queue` was waiting for a free slot, remove it from the waiting list.
         """
         self.leased += 1
         self.started_in += (queue,)
@@ -123,10 +122,10 @@ class SharedUsage:
         self.turns = sorted([*others, Turn(since, queue, asked_at, turn.ends_at)])
 
     def timed_turns(self, now: int) -> list[Turn]:
-        """Return the line of queues that are waiting for this resource, with updated deadlines.
+        """Return the waiting list for this cross-queue limit, with each entry's deadline updated.
 
-        Once the resource has capacity for a waiting queue, that queue must start a task within
-        `SHARED_TURN_SECONDS` or lose its place.
+        When a slot becomes free for a waiting queue, the queue has `SHARED_TURN_SECONDS` to start a task.
+        After that deadline, it is dropped from the list.
         """
         free, ends_at = self._free_slots(now), now + SHARED_TURN_SECONDS * SECOND_US
         return [
@@ -149,11 +148,11 @@ class SharedResources:
     def __init__(
         self, tx: Transaction, require_current: Callable[[Transaction, QueueRow], None] | None = None
     ) -> None:
-        """Create an empty cache.
+        """Create an empty cache of the usage of cross-queue limits.
 
-        Pass `require_current` when claiming tasks. It is called for each queue that is using a fully occupied
-        resource, and must raise `Overdue` if that queue has expired leases to clean up. Omit it for read-only
-        use, which ignores the order in which queues wait for a resource.
+        Args:
+            require_current: A callback that raises `Overdue` if a queue has expired leases, which would
+                make a limit look full. Required when claiming tasks. Omit it for read-only use.
         """
         self._tx = tx
         self._require_current = require_current
@@ -182,25 +181,26 @@ class SharedResources:
                 self._require_current(tx, tx.one("queue_numbered", queue=queue))
 
     def wait(self, queue: int, blocking: Iterable[str], needed: Iterable[str]) -> None:
-        """Put `queue` in line for each resource in `blocking`.
+        """Add `queue` to the waiting list of each resource in `blocking`.
 
-        `needed` lists all the resources that the blocked task needs. The queue gets the same seniority in all
-        of their lines, so that two queues cannot each be first in one line and block each other.
-
-        A resource is skipped if `queue` has started a task on it in this transaction, because the queue's
-        workers may now be busy.
+        Args:
+            blocking: The unavailable resources that keep one of the queue's tasks from starting.
+            needed: All the resources that this task needs.
         """
+        # Use the same waiting-since time in every list. Otherwise two queues could each be first for one
+        # resource and block each other.
         turns = [turn for name in needed if name in self.usages for turn in self.usages[name].turns]
         last = max([self._tx.now, *(turn.since + 1 for turn in turns)])
         since = min((turn.since for turn in turns if turn.queue == queue), default=last)
         for name in blocking:
+            # A queue that has just started a task may have no idle worker left, so keep no slot for it.
             if queue not in self.usages[name].started_in:
                 self.usages[name].wait(queue, since, self._tx.now)
 
     def last_asked_at(self, queue: int) -> int:
-        """Return the last time that a claim in `queue` was blocked by a cross-queue limit.
+        """Return the last time that a worker asked `queue` for a task but hit a cross-queue limit.
 
-        Only the resources that were passed to `read` are considered. Return 0 if `queue` is not waiting for
+        Only the limits already loaded into this cache are considered. Return 0 if `queue` is not waiting for
         any of them.
         """
         turns = (turn for name in self._stored for turn in self._turns(name))

@@ -26,19 +26,20 @@ ACTIVITY: Final = frozenset(
 
 
 def idle_since(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
-    """Return the time since which a queue has had claimable tasks but no worker heartbeat.
+    """Return the timestamp at which a queue went idle, with claimable tasks but no heartbeats.
 
-    Return None if no task is claimable. Before reporting a stall, the caller must also check for other recent
-    activity, such as claims.
+    Return None if no task is claimable. Other worker activity, such as a recent claim, is not considered, so
+    the caller must check for that separately.
     """
     since = _claimable_since(tx, queue, health)
     return None if since is None else max(since, _last_heartbeat(tx, queue, health))
 
 
 def _last_heartbeat(tx: Transaction, queue: QueueRow, health: HealthRow) -> int:
-    """Return the time of a queue's latest heartbeat, or 0 if the queue has no leases.
+    """Return when a worker last sent a heartbeat in `queue`, or 0 if the queue has no leases.
 
-    The time is computed from the latest lease deadline.
+    Each heartbeat sets the lease's deadline a fixed interval ahead, so this subtracts that interval from the
+    latest deadline.
     """
     deadline = tx.one("last_lease_deadline", queue=queue.queue).value if health.leased else None
     return 0 if deadline is None else deadline - queue.heartbeat_seconds * queue.miss_limit * SECOND_US

@@ -1,8 +1,8 @@
 """Find the tasks that may start now in a queue that has limits or locks.
 
 Tasks with the same priority and requirements form a *task group*, and are checked together. A blocked group
-is *closed*: it is put on the wait list of the resource that it needs, and claims skip it. The group is
-*reopened* when the resource has capacity again.
+is *closed*: it is put on the wait list of the resource that it needs, and is skipped when workers claim
+tasks. The group is *reopened* when the resource has capacity again.
 
 Why: docs/decisions/limits.md
 """
@@ -42,9 +42,9 @@ class GroupUpdate(Struct, frozen=True):
     """The changes that a claim makes to a group of tasks that need the same resources.
 
     Attributes:
-        turn: The time at which the claim took a task from the group, or None if it took none. The group
-            that was served longest ago goes next.
-        held: The resource that now blocks the group, as a wait list name such as `db`. None if not blocked.
+        turn: A timestamp for serving groups round-robin: when a task was taken from this group. None if no
+            task was taken.
+        held: Identifies the resource that the group must now wait for, such as `db`. None if not blocked.
     """
 
     task_group: int
@@ -119,10 +119,10 @@ class Scan(Struct, frozen=True):
 
     Attributes:
         tasks: The tasks found, in the order in which to claim them.
-        depth: How many groups the search was allowed to read.
+        depth: The maximum number of groups to read.
         whole: True if the search reached every group.
-        cut: The last task read from each group that may have more tasks.
-        floor: The highest priority that a task in an unread group can have.
+        cut: For each group that was only partly read, the last task read.
+        floor: The priority at which the search stopped. Unread groups have this priority or a lower one.
     """
 
     tasks: list[TaskRow]
@@ -133,13 +133,14 @@ class Scan(Struct, frozen=True):
 
 
 class Reopening(Struct, frozen=True):
-    """A pending database update that unblocks tasks that were waiting for a resource.
+    """SQL parameters for unblocking tasks that were waiting for a resource.
 
     Attributes:
-        key: The name of the resource's wait list, such as `db`.
+        key: Identifies the resource, such as `db`.
         rank: If the tasks are waiting for a lock, the sort key of the last task to unblock.
-        lanes: A filter on task kind and effect class, as a JSON array of ids. None matches all tasks.
-        limit: The batch size, counted in groups of similar tasks.
+        lanes: Restricts the update to certain kinds of task, as a JSON array of row ids from the `lanes`
+            table. None means all tasks.
+        limit: The batch size. Tasks with identical requirements count as one.
     """
 
     queue: int
@@ -154,12 +155,12 @@ class Reopening(Struct, frozen=True):
 
 
 class Closing(Struct, frozen=True):
-    """A pending database update that hides tasks from claims until a busy resource is free.
+    """SQL parameters for marking tasks as blocked until a busy resource is free.
 
     Attributes:
-        key: The name of the wait list, such as `db`.
-        needle: The text to look for in each task's encoded resource list. Only matching tasks are affected.
-        after: A sort key. Only tasks that sort after it are affected.
+        key: Identifies the busy resource, such as `db`. Used later to unblock the tasks.
+        needle: A substring of the `uses` column that selects the tasks that need the resource.
+        after: A position in the queue, as a sort key. Tasks up to this position are not blocked.
     """
 
     queue: int
@@ -192,10 +193,10 @@ class StartableTasks:
         self._watched: dict[str, tuple[dict[str, Usage], dict[str, str]]] = {}
 
     def first(self, filters: Filters, limit: int, wanted: int, taken: set[int]) -> list[TaskRow]:
-        """Return up to `limit` tasks that can run at the same time without exceeding the queue's limits.
+        """Return up to `limit` tasks that may all start now, leaving out those in `taken`.
 
-        The tasks in `taken` are left out. `wanted` is how many tasks to prefetch: the total for all claims in
-        this transaction that have the same `filters`.
+        `wanted` only affects prefetching. One transaction can serve several claim requests, and `wanted` is
+        how many tasks they need in total with these `filters`.
         """
         if self._queue.limited == reservations.LOCKING and filters not in self._scans:
             self._capacity.reservations.note_claim(
@@ -219,8 +220,8 @@ class StartableTasks:
     def admits(self, task: TaskRow) -> bool:
         """Return True if the limits still allow `task` to start.
 
-        One claim can take tasks from several queues. A task from another queue may have used up a cross-queue
-        limit since `task` was found.
+        The result can change after `task` was found, because starting a task in another queue can use up a
+        cross-queue limit.
         """
         return self._may_start(task, {})
 
@@ -289,9 +290,10 @@ class StartableTasks:
         capacity.reservations.write()
 
     def _close(self) -> None:
-        """Mark the groups of tasks that turned out to be empty or blocked, so that later claims skip them.
+        """Mark empty and blocked task groups, so that they are skipped in later searches.
 
-        Also record which groups had a task claimed, so that other groups go first next time.
+        A group is a set of tasks that need the same resources. Groups that just had a task claimed are also
+        moved to the back of the round-robin order.
         """
         marks, lined_up = [], []
         for number, group in sorted(self._groups.items()):
@@ -312,10 +314,9 @@ class StartableTasks:
             self._tx.save_any("line_up_group", lined_up)
 
     def _next_held(self) -> Iterator[Reopening]:
-        """Yield updates that unblock tasks waiting for resources that now have spare capacity.
+        """Find the resources that have spare capacity again, and yield updates to unblock their tasks.
 
-        Also update each resource's `more` flag, which tells later claims to check the resource for waiting
-        tasks again.
+        As a side effect, set each resource's `more` flag to whether it needs another check later.
         """
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
@@ -325,10 +326,10 @@ class StartableTasks:
                 yield from admitted
 
     def _watch_shared(self, filters: Filters) -> None:
-        """Load the usage of the cross-queue resources that this queue's tasks are waiting for.
+        """Load the usage of the cross-queue resources that tasks matching `filters` are waiting for.
 
-        When another queue frees such a resource, nothing unblocks the tasks in this queue. Each claim must
-        therefore check for itself. Only tasks that match `filters` count.
+        A queue is not updated when another queue frees one of these resources, so every claim has to check
+        whether they have become free.
         """
         tx, capacity, queue = self._tx, self._capacity, self._queue.queue
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -358,10 +359,10 @@ class StartableTasks:
                     yield from self._admitted(name, usage, first, lanes)
 
     def _shared_waits(self) -> Iterator[tuple[list[str], list[str]]]:
-        """Yield two lists of resource names for each group of blocked tasks.
+        """Yield `(blocking, needed)` for blocked tasks, as arguments for `SharedResources.wait`.
 
-        The first list has the resources that are unavailable only because other queues compete for them. The
-        second has all the resources that the tasks need.
+        `needed` names all the resources that a task needs. `blocking` names those that other queues have used
+        up, paused or are first in line for.
         """
         if not self._shared.usages:
             return
@@ -377,10 +378,10 @@ class StartableTasks:
                 yield [name], [name]
 
     def _scan(self, filters: Filters, depth: int, needed: int) -> Scan:
-        """Read the next tasks that a claim could take.
+        """Read the first few claimable tasks that match `filters`.
 
-        Tasks that need the same resources form a group. `depth` caps the number of groups, and `needed` caps
-        the tasks read from each group. Up to `depth` tasks that need no resources are read as well.
+        Tasks that need the same resources form a group. Read up to `needed` tasks from each of the first
+        `depth` groups. The tasks that need no resources are read separately.
         """
         tx, queue = self._tx, self._queue.queue
         if self._capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -414,10 +415,10 @@ class StartableTasks:
         return self._group_of[task.lane, task.priority, task.uses or ""]
 
     def _free_groups(self, lanes: str, wanted: int) -> list[GroupRow]:
-        """Return up to `wanted` groups of similar tasks whose first task may start now.
+        """Return up to `wanted` task groups that are not blocked, in the order in which to serve them.
 
-        The groups are in the order in which to serve them. `lanes` filters them by task kind and effect
-        class, and is a JSON array of ids from the `lanes` table.
+        A group is a set of tasks that need the same resources. `lanes` selects which kinds of task to search,
+        in the JSON format that `_lanes` returns.
         """
         capacity, limit = self._capacity, wanted
         while True:
@@ -435,10 +436,9 @@ class StartableTasks:
             limit *= 4
 
     def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
-        """Lock the counters of the resources that these groups of tasks need.
+        """Lock the database rows of the resources that the tasks in `groups` need.
 
-        Return the groups for which locking succeeded. A group is left out if another transaction holds one of
-        the locks.
+        Return `groups` without those that need a row that another transaction has already locked.
         """
         usages, queue = self._capacity.usages, self._queue.queue
         names = self._capacity.read(groups)
@@ -459,9 +459,9 @@ class StartableTasks:
         ]
 
     def _held(self, usages: dict[str, Usage], lanes: str | None) -> dict[str, str]:
-        """Find the first waiting task for each resource in `usages` that has spare capacity again.
+        """Find the resources in `usages` that are available again but still have tasks waiting.
 
-        Return the tasks' sort keys, keyed by the name of the resource's wait list, such as `db`.
+        The result maps each resource's `Hold.key`, such as `db`, to the sort key of its first waiting task.
         """
         holds = {hold.key: hold for name, usage in usages.items() for hold in self._lifted_holds(name, usage)}
         if not holds:
@@ -474,10 +474,10 @@ class StartableTasks:
         return first
 
     def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Yield a `Hold` (a reason to wait) for each type of access that resource `name` now allows.
+        """Yield the `Hold`s on resource `name` that no longer apply, so their tasks can be unblocked.
 
-        For example, a resource may allow shared access but not yet exclusive access. Callers use each `Hold`
-        to find the tasks that no longer need to wait.
+        There is a separate `Hold` for each type of access. For example, shared use may be possible again
+        while an exclusive lock is not.
         """
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
@@ -506,10 +506,10 @@ class StartableTasks:
         return self._tx.one("lanes_matching", queue=self._queue.queue, kinds=kinds, effects=effects).value
 
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
-        """Return `(lanes, are_all)`: a JSON array of the lanes to search, and whether that is all of them.
+        """Return the ids of the lanes to search as a JSON array, and True if no lane was filtered out.
 
-        A lane is the set of a queue's tasks that have one kind and one effect class. A lane is excluded if it
-        does not match `filters`, or if its task kind is paused or at its limit.
+        A lane is a queue's tasks of one kind with the same allowed side effects. Lanes must match `filters`,
+        and their kind must not be paused or at its limit.
         """
         lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
         if not blocked:
@@ -544,10 +544,10 @@ class StartableTasks:
         return task.uses is None or reservations.rank(task) <= self._capacity.last_admitted(task.uses)
 
     def _targets(self, task: TaskRow) -> list[tuple[str, Target]]:
-        """Return the keys of the limits that apply to `task`, each paired with an access mode.
+        """List the limits that apply to `task`: those of its queue, its kind and its resources.
 
-        The key is `("", "")` for the queue, `(kind, "")` for the task's kind, and `("", name)` for a
-        resource. The access mode is a character such as `+` (shared) or `!` (exclusive).
+        The list is in the format that `Capacity.opens_at` takes. For example, shared (`+`) use of the
+        resource `db` is `("+", ("", "db"))`.
         """
         own = [(TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages]
         return own + used_by(task.uses or "[]")
@@ -572,11 +572,10 @@ class StartableTasks:
         return [task for _, task in sorted(ordered, key=lambda pair: pair[0])]
 
     def _reopen_more(self, filters: Filters, above: int) -> None:
-        """Restart the claim if it overlooked tasks that are still marked as blocked but could now start.
+        """Raise `Overdue` if a task is still marked as blocked although it could now start.
 
-        This raises `Overdue`, which makes the engine unblock a batch of the tasks and retry the claim. The
-        batches double in size, so the total work stays linear. Only tasks with a priority higher than `above`
-        count.
+        The storage engine then unblocks a batch of such tasks and retries the claim. Tasks with a priority of
+        `above` or lower are ignored.
         """
         tx, capacity = self._tx, self._capacity
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -595,6 +594,7 @@ class StartableTasks:
             for reopening in self._admitted(name, usage, first, lanes)
         ]
         if admitted:
+            # Batches double in size, so the total work is linear in the number of blocked groups.
             limit = max(GROUPS_RECHECKED_MORE, tx.overdue_processed)
             chosen = admitted[:limit]
             raise Overdue(

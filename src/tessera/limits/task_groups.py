@@ -2,9 +2,13 @@
 
 The tasks of a group have the same queue, kind, priority, resources and allowed side effects.
 
-A group is either open or closed. A claim reads only open groups, and closes a group whose tasks cannot start.
-Any change that may unblock a group must reopen the group: call `ready` when a task becomes claimable, and
-`freed` when leases end. Opening a group is always safe, because claims check the limits again.
+A group whose tasks cannot start is marked *closed*, and is skipped when workers claim tasks. Any change that
+may unblock a group must therefore reopen it:
+
+- Call `ready()` when a task becomes claimable.
+- Call `freed()` when leases end.
+
+Reopening is always safe, because the limits are checked again before a task starts.
 
 Why: docs/decisions/limits.md#claims-examine-groups-not-tasks
 """
@@ -37,9 +41,9 @@ class ReadyTask(reservations.Requesting, Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """SQL parameters for marking a group of similar tasks as worth checking in the next claim.
+    """SQL parameters for opening a task group, which lets workers find the group's tasks.
 
-    Claims skip groups that were empty or blocked. All fields except `created_at` identify the group.
+    A group is the set of tasks that have the same values for all these fields except `created_at`.
     """
 
     queue: int
@@ -59,13 +63,13 @@ class Known(Struct, frozen=True, order=True):
 
 
 class Freed(Struct, frozen=True):
-    """SQL parameters for decrementing a resource's usage counters when leases end.
+    """SQL parameters for freeing a resource when leases end, and unblocking the tasks that wait for it.
 
     Attributes:
         leased: How many of the ended leases had shared access to the resource.
         alone: How many had exclusive access.
         inside: How many used a child resource, such as `src/api` for `src`.
-        limit: The statement also unblocks tasks that wait for the resource: at most this many groups.
+        limit: The batch size for unblocking. Tasks with identical requirements count as one.
     """
 
     queue: int
@@ -79,8 +83,8 @@ class Freed(Struct, frozen=True):
 def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[tuple[int, int]]:
     """Find the queues in which limit checks must be turned on before the `new` tasks can run.
 
-    For speed, a queue skips these checks until it needs them. Return (queue, check level) pairs to pass to
-    `limit`, which turns the checks on.
+    For speed, a queue skips resource limits and locks until one of its tasks needs them. Pass the result to
+    `limit()` to turn the checks on.
     """
     needed: dict[int, int] = {}
     for task in new:
@@ -97,8 +101,11 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
 def limit(tx: Transaction, queues: Iterable[tuple[int, int]]) -> None:
     """Turn on limit checks in the given queues.
 
-    `queues` holds (queue, check level) pairs. Level 1 checks only resource limits. Level 3 (`LOCKING`) checks
-    all limits and exclusive locks.
+    `queues` holds (queue id, level) pairs. Each level adds to the previous one:
+
+    - 1: limits on resources.
+    - 2: limits on the whole queue or on a task kind.
+    - 3 (`LOCKING`): exclusive locks.
     """
     for queue, limited in queues:
         tx.write("limit_queue", queue=queue, limited=limited)
@@ -119,10 +126,10 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
     """Index newly ready tasks by the resources that they use, and reserve the locks that they need.
 
-    Workers cannot claim such tasks until they are indexed. Tasks that use no resources need no index.
+    A task that uses a resource, such as `account:acme`, cannot be claimed until it is indexed. Other tasks
+    are ignored.
 
-    Call this when a task becomes ready without a delay. Also call it when the queue, kind or priority of a
-    claimable task changes.
+    Call this when a task becomes ready without a delay, and when such a task changes queue, kind or priority.
     """
     opened: dict[tuple[object, ...], Opened] = {}
     for task in tasks:

@@ -46,18 +46,21 @@ class Usage:
         return other
 
     def opens_at(self, mark: str, now: int) -> int:
-        """Return the earliest time at which this limit lets another task start.
+        """Return the earliest time, in microseconds, at which this limit lets another task start.
 
-        Return 0 if a task may start now, or `NEVER_US` if a lease must end first. `mark` is the access mode
-        to check: `+` for shared or `!` for exclusive, for example.
+        Return 0 if a task may start now. Return the constant `NEVER_US` if the time is unknown, for example
+        because a running task must end first.
+
+        `mark` says how the task uses the limited resource, such as `+` (shared) or `!` (exclusive).
         """
         at = self._opens_in_queue_at(mark, now)
         return at if at or self.shared is None else self.shared.opens_at(self.row.queue, mark, now)
 
     def waits_for_other_queues(self, mark: str, now: int) -> bool:
-        """Return True if competition from other queues is all that keeps a task from using this resource.
+        """Return True if this queue's own limits allow a task to start, but other queues block it.
 
-        `mark` is the access mode to check: `+` for shared or `!` for exclusive, for example.
+        For example, other queues may have used up a cross-queue limit on this resource. `mark` says how the
+        task uses the resource, such as `+` (shared) or `!` (exclusive).
         """
         return (
             self.shared is not None
@@ -82,7 +85,7 @@ class Usage:
     def start(self, mark: str, now: int) -> None:
         """Count one more task as running, and record its start for the rate limit.
 
-        `mark` is the task's access mode, such as `TOGETHER` (shared) or `ALONE` (exclusive).
+        `mark` says how the task uses the limited resource, such as `TOGETHER` (shared) or `ALONE` (locked).
         """
         if mark in (INSIDE, USED_INSIDE):
             self.inside += 1
@@ -101,9 +104,9 @@ class Usage:
                 self.starts.append((now, 1))
 
     def recheck_at(self, instant: int) -> None:
-        """Set a timer for `instant`, to recheck the tasks that this limit blocks.
+        """Set a timer to recheck the blocked tasks at the time `instant`, unless one is due sooner.
 
-        Do nothing if `instant` is 0 (nothing is blocked) or `NEVER_US` (no known end time).
+        `instant` can be any result of `opens_at`. The special values 0 and `NEVER_US` are ignored.
         """
         if 0 < instant < NEVER_US and (self.due is None or instant < self.due):
             self.due = instant
@@ -128,8 +131,8 @@ class Usage:
     def after(self) -> LimitStateRow:
         """Return the `limit_states` row to save, with the updated counters.
 
-        Only resources store a lease count. For a queue or a task kind, 0 is saved, and the leases are counted
-        afresh whenever the number is needed.
+        For a limit on a whole queue or a task kind, `leased` is saved as 0, because those leases are counted
+        with a query when needed.
         """
         counted = not self.row.resource
         started = json_text(self.starts) if self.starts else "[]"
@@ -145,7 +148,7 @@ class Usage:
 
 
 def usage_of(tx: Transaction, rules: Rules, row: LimitStateRow, shared: SharedUsage | None = None) -> Usage:
-    """Build the `Usage` (running tasks and recent starts) of the limit that `row` tracks.
+    """Build a limit's `Usage` from its database row.
 
     For a concurrency limit on a whole queue or a task kind, this runs a query to count the leases.
     """

@@ -1,7 +1,7 @@
 """Read-only statistics about a queue with limits, such as how many of its ready tasks are blocked.
 
-Tasks are only marked as blocked during a claim, so the stored marks can be out of date. These functions
-therefore recheck the limits for the tasks at the front of the queue.
+A task's stored "blocked" flag can be out of date, because it is not set until a worker tries to claim a task.
+These functions therefore recheck the limits for the tasks at the front of the queue.
 """
 
 from __future__ import annotations
@@ -42,10 +42,11 @@ def held_back(tx: Transaction, queue: QueueRow) -> int:
 
 
 def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[str, int]:
-    """Count the ready tasks that need a permission for side effects that the caller's API key lacks.
+    """Count the ready tasks that the caller may not claim because of their side effects.
 
-    The counts are keyed by the missing effect class, such as `write-repo`. Tasks of a kind that the key
-    cannot claim anyway are ignored. Each count stops at `HELD_BACK_COUNTED_MAX`.
+    For example, `{"write-repo": 3}` means that three tasks need the `write-repo` permission, which the
+    caller's API key lacks. Task kinds that the key cannot claim anyway are ignored. Each count stops at
+    `HELD_BACK_COUNTED_MAX`.
     """
     if caller.effects is None:
         return {}
@@ -58,12 +59,12 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
 
 
 def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
-    """Count blocked tasks, up to `HELD_BACK_COUNTED_MAX`.
+    """Count the ready tasks in `lanes` and `groups`, up to `HELD_BACK_COUNTED_MAX`.
 
     Args:
-        lanes: The ids of fully blocked sets of tasks, such as the tasks of a paused kind.
-        groups: An (id, sort key) pair for each group of tasks that waits for a resource. Only the
-            tasks after the sort key count.
+        lanes: Row ids from the `lanes` table. All their tasks are counted.
+        groups: (task group id, sort key) pairs. A group may be only partly blocked, so counting starts
+            after the task position that the sort key gives.
     """
     bound = HELD_BACK_COUNTED_MAX
     count: int = tx.one(
@@ -75,8 +76,8 @@ def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> 
 def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
     """Return the time at which the oldest ready task became ready, or None if there is none.
 
-    Tasks that are waiting for a resource (such as `account:acme`) are ignored. Tasks do count if their whole
-    queue or kind is paused or at its limit, so that the age of the backlog stays visible.
+    Tasks that are waiting for a resource, such as `account:acme`, are ignored. Tasks that are blocked for
+    another reason, such as a paused queue, are included.
     """
     if not queue.limited or not health.ready:
         return health.oldest_ready_at
@@ -88,8 +89,8 @@ def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int 
 def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[list[LaneRow], list[LaneRow]]:
     """Return a queue's unblocked lanes and its blocked lanes, as two lists.
 
-    A lane is the set of a queue's tasks that have one kind and one effect class. A lane is blocked if the
-    queue or the kind is paused or at its limit.
+    A lane is the set of a queue's tasks that have the same kind and allowed side effects. A lane is blocked
+    if the queue or the kind is paused or at its limit.
     """
     lanes: list[LaneRow] = tx.all("lanes_of_queue", queue=queue.queue)
     if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -99,10 +100,10 @@ def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[l
 
 
 def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
-    """Return the first few groups of similar tasks that are not waiting for a resource.
+    """Return the first few task groups in `queue` that are not waiting for a resource.
 
-    `lanes` filters the groups by task kind and effect class. It is a JSON array of ids from the `lanes`
-    table.
+    A group is a set of tasks that need the same resources. `lanes` selects which kinds of task to search, as
+    a JSON array of `LaneRow` ids.
     """
     limit = HELD_BACK_COUNTED_MAX
     while True:

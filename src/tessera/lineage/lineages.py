@@ -61,8 +61,11 @@ class Lineages:
     def current(self, serial: int) -> int:
         """Return the serial (row number) of the current task in a chain of requeues.
 
-        An unfinished task is current, if there is one. Otherwise a successful task is current, if all later
-        tasks were cancelled. Otherwise the newest task is current.
+        In order of preference, the current task is:
+
+        1. The task that is still unfinished.
+        2. A successful task that only cancelled tasks follow.
+        3. The newest task.
         """
         members = self.members(serial)
         if not members:
@@ -80,11 +83,10 @@ class Lineages:
         return next((member for member in later if member.state != CANCELLED), None)
 
     def with_dependencies(self, task: TaskRow) -> int:
-        """Return the serial (row number) to use when looking up a task's dependencies.
+        """Return the serial (row number) under which a task's dependencies are stored.
 
-        This is normally the task's own serial. Earlier releases of Tessera did not copy dependencies to the
-        replacement of a failed task. For such a replacement, return the serial of the newest task that it
-        replaced and that has dependencies.
+        This is normally the task's own serial. Earlier Tessera releases did not copy dependencies when they
+        requeued a task, so the result can be the serial of a predecessor.
         """
         if task.dependencies:
             return task.serial
@@ -96,12 +98,14 @@ L = TypeVar("L", ListedTask, OutcomeRow)
 
 
 def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
-    """Return a task's children or dependencies in their original order, despite any requeues.
+    """Sort a task's children or dependencies so that each requeued task keeps its original position.
 
     For example, if the children were A, B, C and B was requeued as B2, the result is A, B2, C. Order matters
-    because handlers match results to inputs by index. `rows` must be sorted oldest first.
+    because handlers match results to inputs by index.
 
-    Set `children` if `rows` are children. A list of children contains both B and B2, so B must be dropped.
+    Args:
+        rows: The children or dependencies, oldest first.
+        children: True if `rows` are children. Replaced tasks, such as B, are then removed from the result.
     """
     if all(row.requeued_from is None for row in rows):
         return rows

@@ -1,6 +1,7 @@
 """Load the parent and dependency links of tasks, resolving requeued tasks to their replacements.
 
-A *prerequisite* is a child or a dependency. A *waiter* is a parent or a dependent.
+In this module, a task's *prerequisites* are its children and dependencies. Its *waiters* are its parent and
+the tasks that depend on it.
 """
 
 from __future__ import annotations
@@ -66,9 +67,9 @@ class Links:
         return self.rows[self.lineages.current(serial)]
 
     def prerequisites(self, task: TaskRow) -> list[Prerequisite]:
-        """Return the children and dependencies of an ended task.
+        """Return the children and dependencies of `task`, which must have ended.
 
-        If a child or dependency failed and was requeued, return its current replacement instead.
+        Any that failed and were requeued appear in the list as their current replacements.
         """
         found: dict[int, Prerequisite] = {}
         for link in self._links[task.serial]:
@@ -83,7 +84,8 @@ class Links:
     def lacks_input(self, task: TaskRow, needed: Sequence[Prerequisite]) -> bool:
         """Return True if a task cannot run again because retention has deleted data that it needs.
 
-        The deleted data may be a child, a dependency, or the output of a task in `needed`.
+        This happens if any child or dependency was deleted, or if a task in `needed` still exists but has
+        lost its output.
         """
         sources = [task.serial] if task.dependencies else self.lineages.serials(task.serial)
         return not self._incomplete.isdisjoint(sources) or any(
@@ -117,10 +119,10 @@ def waiters_of(
 ) -> dict[int, list[Link]]:
     """Find the parents and dependents of the failed tasks in `serials`.
 
-    Only parents and dependents in one of the `waiter_states` are included. A task that was never requeued is
-    assumed to have failed. For a task in a chain of requeues, every failed task in the chain is checked.
+    If a task was requeued, the search covers every failed task in its chain of requeues. Only parents and
+    dependents in one of the `waiter_states` are included.
 
-    The result maps the serial (row number) of each chain's original task to the links found.
+    Return the links found, grouped by the serial (row number) of the original task, before any requeue.
     """
     states: dict[int, int] = {}
     wanted: set[int] = set()
@@ -143,7 +145,7 @@ def waiters_of(
 def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:
     """Return True if a parent or dependent of `failed` is dead and has not been requeued.
 
-    If `failed` is part of a chain of requeues, all the failed tasks in that chain are checked.
+    If the same work has failed several times, the parents and dependents of each failed copy are checked.
     """
     lineages = Lineages(tx, [failed.serial])
     dead = [

@@ -41,7 +41,7 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
     if selection.refused:  # this response cannot report a partial requeue
         task_id, reason = next(iter(selection.refused.items()))
         raise InvalidState(
-            f"task {task_id} must also be requeued (it is in the same workflow), but that failed: {reason}"
+            f"nothing was requeued: the related task {task_id} must also be requeued, but cannot be: {reason}"
         )
     succession, warnings = Succession(tx, selection), selection.warnings()
     runtime.reach("requeue.read")

@@ -32,9 +32,10 @@ class Link(Row, frozen=True):
 
 
 class SavedState(Row, frozen=True):
-    """Counts of the saved data that a task's next attempt can resume from.
+    """How many checkpoints, answers and recorded steps a task has saved for its next attempt.
 
-    `inputs` counts the answers that the task received while it was waiting for input.
+    `inputs` counts the answers that the task received while it was waiting for input. `has_steps` is only a
+    flag.
     """
 
     serial: int

@@ -31,11 +31,12 @@ _INPUTS_REMOVED: Final = (
 
 
 class Selected(Struct, frozen=True):
-    """One task to requeue, with the `new` task that will replace it.
+    """One task to requeue, and its replacement.
 
-    `task_id` is the id to report to the caller. `source` is the row to copy. The two refer to different tasks
-    only if `task_id` has been requeued before, in which case `source` is the current task in that chain of
-    requeues.
+    Attributes:
+        task_id: The id to report to the caller.
+        source: The row to copy. If the task was requeued before, this is its current replacement.
+        new: The task to create.
     """
 
     task_id: str
@@ -78,7 +79,7 @@ class Selection:
     def continued_as(self, task: TaskRow) -> str | None:
         """Return the id of the task that replaces a failed task, or None if there is none.
 
-        The replacement may already exist, or may only be planned in this selection.
+        This includes a replacement that the current requeue request is about to create.
         """
         if selected := self.selected.get(self.links.lineages.origin(task.serial)):
             return selected.new.task_id
@@ -109,7 +110,7 @@ class Selection:
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
         """Add a finished task to the set of tasks to requeue.
 
-        The task must not have an unfinished replacement.
+        If the task was requeued before, the new task from that requeue must have finished too.
 
         Raises:
             TesseraError: The caller may not start the task, data that the task needs is gone, or another
@@ -153,10 +154,10 @@ class Selection:
                     todo.append(lineages.origin(row.serial))
 
     def add_needed_children(self) -> None:
-        """Also select the children that must run again with each selected parent.
+        """Extend the requeue to the children that must run again along with their parent.
 
-        Children that were cancelled together with the parent are always selected. If the parent reported that
-        it died because its children failed, every dead or cancelled child is selected.
+        Children that were cancelled together with the parent are always included. If the parent's error
+        blames its children, all its dead and cancelled children are included.
         """
         parents = list(self.selected.values())
         while parents:
@@ -178,9 +179,10 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Return a warning, keyed by task id, for each task that will lack a result after the requeue.
+        """Warn about tasks that miss the output of a failed child or dependency despite the requeue.
 
-        For example, a task that is about to run again may depend on a failed task that was not selected.
+        For example, a requeued task may depend on a failed task that is not being requeued. Return the
+        warnings by task id.
         """
         return self._without_prerequisite() | self._left_behind()
 

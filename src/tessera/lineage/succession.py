@@ -57,10 +57,10 @@ class Succession:
         self._with_step_blobs = [continued[item.serial] for item in saved if item.step_blobs]
 
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
-        """Create the replacement tasks, linked into the workflow in place of the originals.
+        """Create a replacement for each requeued task, and link it into the workflow in its place.
 
-        Each replacement gets a `requeued` event that includes `event_data`. The data is left out for a child
-        that is requeued only because it was cancelled along with its parent.
+        Each replacement gets a `requeued` event. `event_data` is added to the events of the tasks that have
+        `Selected.is_listed` set.
         """
         if not self._new:
             return

@@ -1,7 +1,7 @@
 """Split the input (`brief`) of a task in a workspace into a title, a text and structured data.
 
-A workspace is a tenant whose queues only its own API keys can see. The input of its tasks is an ordinary JSON
-object, with one field for each of the three parts.
+A workspace is one tenant's private set of queues. The input of its tasks is a JSON object, with one field for
+each of the three parts.
 """
 
 from __future__ import annotations
@@ -14,11 +14,14 @@ from tessera.queue.models import Details
 
 
 def of_brief(brief: str, place: str) -> Details:
-    """Parse a task's input into a title, a description and structured data.
+    """Parse the JSON text `brief` into a task's title, description and structured data.
 
-    `brief` must be JSON of the form `{"title": ..., "brief": ..., "input": ...}`, where `input` is optional.
-    Otherwise raise `InvalidRequest`. The error message names `place`, the task's location in the request, and
-    never quotes the input.
+    An example: `{"title": "Letter", "brief": "Write a letter", "input": {"to": "Ann"}}`. The `input` field is
+    optional.
+
+    Raises:
+        InvalidRequest: The JSON has another form. The message starts with `place`, the task's location in
+            the request, and never quotes the JSON.
     """
     try:
         return msgspec.json.decode(brief, type=Details)
@@ -30,6 +33,6 @@ def of_brief(brief: str, place: str) -> Details:
 def of_stored_brief(brief: str) -> Details:
     """Parse a task's stored input into a title, a description and structured data.
 
-    The text `null`, which stands in for a corrupt input, gives three empty parts.
+    A corrupt input is loaded from the database as the text `null`. All three parts are then empty.
     """
     return Details(title="", brief="") if brief == "null" else msgspec.json.decode(brief, type=Details)

@@ -26,8 +26,8 @@ from tessera.storage.port import Transaction
 class Cancellation(Struct, frozen=True):
     """A planned cancellation.
 
-    It contains the tasks to cancel, their unfinished descendants, and the tasks that are waiting for any of
-    these.
+    The tasks in `roots` and their unfinished descendants will be cancelled. `waiters` are other tasks, which
+    will stop waiting for the cancelled ones.
     """
 
     roots: list[TaskRow]

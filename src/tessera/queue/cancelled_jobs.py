@@ -38,9 +38,11 @@ def running_beside(tx: Transaction, job: JobRow) -> dict[int, int]:
 def request_stop(
     tx: Transaction, jobs: Mapping[int, int], tasks: Mapping[int, TaskRow | Descendant], key_id: str | None
 ) -> None:
-    """Mark the running LLM calls of tasks as `cancel_requested`, and log an event per task.
+    """Mark running LLM calls as `cancel_requested`, and log one event per affected task.
 
-    `jobs` holds the number of running calls, keyed by task serial (row number).
+    Args:
+        jobs: The tasks whose calls to stop, as a map from serial (row number) to number of running calls.
+        tasks: The rows of those tasks, by serial.
     """
     if not jobs:
         return

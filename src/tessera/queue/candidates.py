@@ -35,10 +35,11 @@ class LimitCapacity(Struct):
     def first(
         self, queue: QueueRow, filters: Filters, limit: int, demand: int, taken: set[int], *, single: bool
     ) -> list[TaskRow]:
-        """Return up to `limit` tasks that may start under the queue's limits.
+        """Return up to `limit` tasks that may start now, given the queue's limits and locks.
 
-        `demand` is how many tasks to prefetch for this claim and similar claims in the transaction. Set
-        `single` to use a fast path when the whole transaction claims just one task.
+        Args:
+            demand: How many tasks to prefetch, for later claims in the same transaction too.
+            single: True if the whole transaction claims just one task, which allows a fast path.
         """
         startable = self._by_queue.get(queue.queue)
         if startable is None:
@@ -55,10 +56,9 @@ class LimitCapacity(Struct):
         return startable.first(filters, limit, demand, taken)
 
     def admits(self, task: TaskRow) -> bool:
-        """Return True if the limits that span all queues still allow `task` to start.
+        """Return True if the cross-queue limits still allow `task` to start.
 
-        A task that was allowed when it was found may be blocked now, if the claim has since taken a task from
-        another queue.
+        The result can change during a transaction, because tasks from other queues use up the same limits.
         """
         return not (self._shared and self._shared.usages) or self._by_queue[task.queue].admits(task)
 
@@ -92,9 +92,10 @@ class LimitCapacity(Struct):
 
 
 class CandidateTasks(Struct):
-    """The ready tasks that a transaction has read.
+    """A per-transaction cache of the ready tasks that can be leased to workers.
 
-    Claims with the same queue and filters share one query. Each task is still given to only one claim.
+    One transaction can serve several claim requests. Requests with the same queue and filters share one
+    query, and each task goes to only one request.
     """
 
     tx: Transaction
@@ -137,9 +138,10 @@ class CandidateTasks(Struct):
         return bool(found.value)
 
     def _demand(self, caller: Caller, request: Claim, limit: int) -> int:
-        """Return how many tasks this claim and similar claims ask for in total.
+        """Return how many tasks to prefetch for `request`.
 
-        Claims are similar if they have the same API key and filters.
+        One transaction can serve several claim requests. The result is the total number of tasks wanted by
+        those that have the same API key and filters as `request`.
         """
         if len(self.requests) == 1:
             return limit

@@ -26,8 +26,8 @@ def child_results(
 ) -> ChildResults:
     """List a task's children with their outputs, in order of creation.
 
-    A requeued child is represented by its latest successor. A page may have fewer than `limit` children if
-    their outputs are large.
+    If a child was requeued, the task that replaced it is listed instead. A page may have fewer than `limit`
+    children if their outputs are large.
     """
     parent = tasks.readable_task(tx, caller, request.task_id)
     originals: list[ListedTask] = tx.all(

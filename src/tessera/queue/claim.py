@@ -62,9 +62,9 @@ class Assignment(Struct, frozen=True):
 
 
 class Assignments(Struct):
-    """The tasks assigned to claims so far in a transaction.
+    """The tasks that this transaction has chosen for workers, but has not leased yet.
 
-    These assignments are not written yet, so database queries do not see them.
+    Database queries do not see these assignments until they are written.
     """
 
     all: list[Assignment] = field(default_factory=list)
@@ -194,8 +194,8 @@ def _checked_sources(
 ) -> Sources:
     """Check the caller's permissions, and return the queues and filters that the claim searches.
 
-    If a queue has an expired lease, a due retry or a due schedule, raise `Overdue`. That aborts the claim,
-    which is rerun once the queue is up to date.
+    If a queue has an expired lease, a due retry or a due schedule, raise `Overdue`. The storage engine then
+    processes those items and reruns the claim.
     """
     queues, filters = _permitted_sources(tx, caller, request)
     if shared_usage.apply_to(tx, queues):
@@ -339,7 +339,7 @@ def _empty(
 ) -> Empty:
     """Build the response for a claim that found no task.
 
-    The response tells the caller to retry when more work is due, after at most `RETRY_AFTER_SECONDS_MAX`. If
+    The suggested retry delay is the time until more work is due, capped at `RETRY_AFTER_SECONDS_MAX`. If
     ready tasks were skipped because another transaction had locked them, the delay is one second.
     """
     seconds = RETRY_AFTER_SECONDS_MAX

@@ -43,7 +43,7 @@ def awaiting_any(tx: Transaction, serials: list[int]) -> list[Waiter]:
 
 
 def release(tx: Transaction, waiters: list[Waiter]) -> None:
-    """Update the number of children and dependencies that each task is still waiting for.
+    """Decrease the number of unfinished children and dependencies of each task in `waiters`.
 
     A task that has nothing left to wait for becomes ready.
     """

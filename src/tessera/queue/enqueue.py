@@ -178,8 +178,8 @@ def plan(
 def _differing_briefs(tx: Transaction, existing: dict[int, tuple[int, str]]) -> list[int]:
     """Find the tasks in an enqueue request that already exist, but with a different input.
 
-    Return their positions in the request. `existing` has the form `{stored task's row number: (position, hash
-    of the requested input)}`.
+    Return their positions in the request. `existing` is keyed by the stored task's row number. Each value
+    holds the position in the request and the hash of the requested input.
     """
     if not existing:
         return []
@@ -200,8 +200,8 @@ def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
     grants.require_task_access(caller, spec.queue, spec.kind)
     if queue.workspace_id is not None:
         raise Forbidden(
-            "cannot enqueue in a queue that belongs to a workspace (a tenant): add the task with the "
-            "`define_lite_task` operation and an admin key"
+            "cannot enqueue in a queue that belongs to a workspace (a tenant): add the task with "
+            "`tessera lite task define` (or `define_lite_task` in the API), using an admin key"
         )
     grants.may_start(caller, EFFECT_RANK[spec.effect_class])
     return queue
@@ -259,12 +259,12 @@ def _planned(
 
 
 def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[tuple[str, ...], int]:
-    """Return the ids of a spec's dependencies, and how many of the dependencies are unfinished.
+    """Return the ids of a new task's dependencies, and how many of them are unfinished.
 
-    Each dependency must exist in a queue that the API key can access. A task in a tenant's private queue is
-    always reported as missing, so that its output cannot leak to the new task.
+    Each dependency must exist in a queue that the API key can access.
     """
     named = spec.depends_on
+    # A task in a tenant's private queue is reported as missing, so that its output cannot leak.
     found = {
         task_id: task
         for task_id in named

@@ -97,9 +97,9 @@ def tombstone(
 ) -> str:
     """Build a tombstone: the JSON record that describes a dead-lettered task.
 
-    Any API key with the `store` scope can read tombstones, but tasks in a workspace are private to one
-    tenant. For those tasks, the record omits the error and the hash of the task's input. (The hash would let
-    a reader confirm a guess at the input.)
+    Tombstones are not private: any API key with the `store` scope can read them. So if `queue` is private to
+    a tenant, the record omits `error` and the input hash `sha256`. The hash would let a reader confirm a
+    guess at the input.
     """
     secret = queue.workspace_id is not None
     return json_text(

@@ -80,11 +80,8 @@ def instructions_for(
 ) -> tuple[list[Instructions], list[ShownRow]]:
     """Return the queue instructions to send to `worker`, and the rows that record their delivery.
 
-    A worker gets each revision of the instructions only once. Entries that it has already received are
-    returned with their `text` set to None.
-
-    `since` is the time at which this lease was claimed. Text that was first sent with this same lease is sent
-    again, because a worker that retries a claim may have missed the response.
+    To save space, `text` is None in instructions that the worker received before `since`, the start of this
+    lease. A retried claim therefore gets the same text as the original claim.
     """
     rows = all_instructions(tx, queue, task.kind)
     if not rows:
@@ -162,8 +159,8 @@ def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
 def question(row: QuestionRow) -> Question:
     """Convert a question row to its API model.
 
-    If the task was suspended until this question was answered, the answer is the value that the task was
-    resumed with. If the wait timed out, the question stays unanswered.
+    An answer that resumes a waiting task is stored with the task, and is copied from there. A timeout does
+    not count as an answer.
     """
     answer, author, at, timed_out = row.answer, row.answered_by, row.answered_at, False
     if answer is None and row.park_input is not None:

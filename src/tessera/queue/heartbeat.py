@@ -45,9 +45,10 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartb
 
     The new expiry is computed from the queue's current `heartbeat_seconds` and `miss_limit`.
 
-    With `renew`, the lease is replaced by a new one with a new fencing token and a full duration. The old
-    token is then rejected, and no failure is counted. If the response to a renewal is lost, repeating the
-    request with the old token returns the new lease.
+    To keep working beyond `hard_expires_at`, set `renew`. This replaces the lease with a new one that has a
+    full duration and a new fencing token, and does not count as a failed attempt. The old token is then
+    rejected. If the response to a renewal is lost, repeat the request with the old token to get the new
+    lease.
     """
     task = tx.one("task_named", task_id=request.task_id)
     planned = _plan(tx, caller, request, task, {})
@@ -90,8 +91,9 @@ def _plan(
 ) -> _Planned:
     """Validate a heartbeat and return the changes to write.
 
-    `row` is the task, or None if it was not found. The response includes the task's input, so `intact` is a
-    cache of inputs, keyed by task serial (row number).
+    Args:
+        row: The task, or None if it was not found.
+        intact: Task inputs that are already loaded and known not to be corrupt, by serial (row number).
     """
     text_sizes.check_text_size(request.progress, "progress", PROGRESS_BYTES_MAX)
     checkpoint = None
@@ -139,7 +141,7 @@ def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:
 def _was_renewed(tx: Transaction, request: Heartbeat, task: TaskRow | None) -> bool:
     """Return True if `request` is a retry of a lease renewal that has already succeeded.
 
-    A renewal increments the fencing token, so the retry's token is one less than the task's.
+    A heartbeat with `renew` set increments the fencing token, so a retry carries the previous token.
     """
     if task is None or task.state != LEASED or task.fencing_token != request.fencing_token + 1:
         return False

@@ -25,8 +25,11 @@ from tessera.storage.port import Overdue, Transaction
 class Contents(Struct, frozen=True):
     """The data that a worker receives with a lease.
 
-    `brief` is the task's input. `children` and `dependencies` hold the outputs of those tasks. `inputs` holds
-    the values passed to `resume`, if the task has waited for input.
+    Attributes:
+        brief: The input that the task was enqueued with.
+        children: The results of the task's children.
+        dependencies: The results of the task's dependencies.
+        inputs: The answers that the task has received through `resume`.
     """
 
     brief: Brief

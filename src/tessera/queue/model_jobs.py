@@ -1,7 +1,7 @@
 """Track model jobs: the LLM calls that a worker makes while it holds a lease.
 
-Tessera does not call models. The worker registers each job under its lease and reports the job's status. When
-the lease ends, the job is asked to stop.
+The worker makes each call itself, and reports the call's status to Tessera. When the lease ends, Tessera
+marks running calls as `cancel_requested`, which tells the worker to stop them.
 """
 
 from __future__ import annotations
@@ -74,12 +74,13 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     A finished job cannot change status. If you report `cancelled` while the lease is still live, the task's
     current attempt fails too.
 
-    When the lease ends, a running job becomes `cancel_requested` until it is reported as finished. After an
-    hour without a report, that job becomes `incomplete`, but its usage and cost can still be updated.
+    When the lease ends, running jobs become `cancel_requested`. The worker should then stop each job and
+    report its final status. After an hour without a report, such a job becomes `incomplete`. Its usage and
+    cost can still be updated.
     """
     usage = optional_document(request.usage, "usage", USAGE_BYTES_MAX)
     if usage is not None and not usage.startswith("{"):
-        raise InvalidRequest("usage: must be an object")
+        raise InvalidRequest("usage: this field must be a JSON object")
     job = _get_job(tx, caller, request.job_id)
     grants.require_queue_access(caller, tasks.queue_of(tx, job).name)
     grants.owns_lease(caller, job.key_id)
@@ -162,7 +163,7 @@ def _next_status(status: str, reported: str | None) -> str:
     if reported is None or status in (reported, ABANDONED):
         return status
     if status in JOB_ENDED:
-        raise InvalidState(f"the job is already {status}")
+        raise InvalidState(f"cannot change the status of this LLM call: it has already ended as `{status}`")
     return reported if reported in JOB_ENDED or status != CANCEL_REQUESTED else CANCEL_REQUESTED
 
 

@@ -143,8 +143,8 @@ class DefineSharedLimit(Model, frozen=True):
 
     Null means unlimited. If `resource` ends in `*`, each resource with that prefix is limited separately.
 
-    Pauses are shared too: pausing the resource in one queue pauses it in all queues. To share only pauses,
-    leave both limits null.
+    This also makes `pause_starts` on the resource apply to all queues. If that is all you need, leave both
+    limits null.
     """
 
     resource: ResourceOrAll
@@ -212,7 +212,7 @@ class AskLimits(Model, frozen=True):
 
 
 class InUse(Answer, frozen=True):
-    """How much of one limit is in use, and whether its tasks are paused.
+    """The current usage of one concurrency or rate limit, and any pause that is in effect.
 
     The limit applies to a task `kind`, or to a `resource` that tasks use, such as `account:acme`. If both are
     null, it applies to the whole queue.
@@ -309,7 +309,7 @@ class TaskRef(Model, frozen=True):
 
 
 class AskTask(TaskRef, frozen=True):
-    """A request for one task.
+    """A request to look up one task.
 
     A service waits up to `wait` seconds for the task to finish. A local store responds immediately.
     """
@@ -353,10 +353,10 @@ class EnqueuedBatch(Answer, frozen=True):
 
 
 class EnqueuedBatchElsewise(EnqueuedBatch, frozen=True):
-    """The response when some tasks of a batch already exist with a different input (`brief`).
+    """The response when some tasks of a batch already exist with a different input.
 
-    The existing tasks are left unchanged. `other_briefs` gives their zero-based positions in the batch. Over
-    HTTP, this field is sent as a header.
+    The existing tasks are left unchanged. `other_briefs` lists their zero-based positions in the batch. Over
+    HTTP, that list is sent in a response header.
     """
 
     other_briefs: list[int]
@@ -489,8 +489,8 @@ class Note(Answer, frozen=True):
 class Question(Answer, frozen=True):
     """A question about a task, with the answer if there is one.
 
-    If the task stopped to wait for the answer, `park` numbers that wait: 1 for the task's first, 2 for its
-    second, and so on. If the worker kept working, `park` is null.
+    `park` is null if the worker kept working after it asked. If the task stopped to wait for the answer,
+    `park` is 1 for the task's first stop, 2 for its second, and so on.
 
     `timed_out` is true if the wait timed out. The question can still be answered after that. `answered_at` is
     null until there is an answer.
@@ -515,8 +515,8 @@ class Question(Answer, frozen=True):
 class Instructions(Answer, frozen=True):
     """Instructions for the workers of a queue, optionally for one task `kind` only.
 
-    `version` increases with each edit. Workers receive the instructions when they claim a task. To save
-    space, `text` is then null if the worker already has this version.
+    `version` increases with each edit. Workers receive the instructions when they claim a task. A worker that
+    already has this version gets null in `text`, to save space.
     """
 
     queue: str
@@ -539,8 +539,10 @@ class Handover(Answer, frozen=True):
     """The context that a worker inherits with a task.
 
     It contains the queue's instructions, the latest notes on the task and its queue, the latest questions and
-    answers, and the last attempt's progress and checkpoint. If the answers are too large in total, the oldest
-    answers are replaced by null. Use a question's `answered_at` to tell whether it was answered.
+    answers, and the last attempt's progress and checkpoint.
+
+    If the answers are too large in total, the oldest are replaced by null. So a null answer does not mean
+    that a question is unanswered: check `answered_at` instead.
     """
 
     title: str
@@ -588,8 +590,10 @@ class Heartbeat(Model, frozen=True):
     """A request to extend a lease, optionally with a progress report.
 
     `checkpoint` is state from which the next attempt can resume if this one fails. Null keeps the previous
-    checkpoint. An ordinary heartbeat cannot extend a lease past `hard_expires_at`. Set `renew` to get a new
-    lease, with a new deadline and fencing token.
+    checkpoint.
+
+    Each lease has a final deadline, `hard_expires_at`. To work beyond it, set `renew`, which gives you a new
+    lease with a new fencing token.
     """
 
     task_id: KnownId
@@ -616,10 +620,10 @@ class Extended(Answer, frozen=True):
 
 
 class ReadLease(Model, frozen=True):
-    """A request to read a leased task's input or other data in pieces, for data that is large.
+    """A request for one slice of a large field of a lease, such as the task's input or notes.
 
-    `part` selects the data, such as `brief` (the task's input). The response has up to `length` bytes of its
-    JSON text, starting at offset `first`.
+    `part` names the field (`brief` is the input). The response has up to `length` bytes of the field's JSON
+    text, starting at offset `first`.
     """
 
     task_id: KnownId
@@ -632,7 +636,7 @@ class ReadLease(Model, frozen=True):
 
 
 class LeaseText(Answer, frozen=True):
-    """A slice of the JSON text of a leased task's data. `part` names the data, such as `notes`.
+    """A slice of JSON text from one field of a lease. `part` names the field, such as `notes`.
 
     The slice has `length` bytes, starts at offset `first`, and never splits a character. `size` is the total
     size. `next` is the offset of the next slice, or null at the end.
@@ -651,9 +655,12 @@ class Release(Model, frozen=True):
 
     The task can be claimed again after `delay_seconds`.
 
-    Set `pause_seconds` to also keep other tasks from starting, for example after a provider's rate limit. If
-    you give a `resource`, the tasks that use it are paused. If not, the pause covers the resources in this
-    task's `uses` list or, if there are none, this task's `kind`.
+    Set `pause_seconds` to also keep other tasks from starting, for example after a provider's rate limit. The
+    pause applies to:
+
+    - Tasks that use `resource`, if you specify one.
+    - Otherwise, tasks that use any resource in this task's `uses` list.
+    - Tasks of the same `kind`, if that list is empty.
     """
 
     task_id: KnownId
@@ -726,8 +733,8 @@ class SubmittedAndClaimed(Answer, frozen=True):
 
     Each result is either a receipt or an error (a problem details object).
 
-    If `leases` is empty, claim again after `retry_after_seconds`. A delay of 0 means that the claim could not
-    run or failed. Call `claim_batch` to get the tasks or see the error.
+    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. A delay of 0 means that the claim
+    was skipped or failed, in which case `claim_batch` returns the tasks or the error.
     """
 
     results: list[Receipt | dict[str, Any]]
@@ -839,10 +846,11 @@ class Park(Model, frozen=True):
 
 
 class Resume(Model, frozen=True):
-    """The input that resumes a parked (waiting) task.
+    """The input that resumes a task that is waiting for an answer.
 
-    To avoid answering an outdated question, set `park` to the task's `parks` counter (how often it has
-    stopped for input). The request is rejected if the counter has changed since you read it.
+    The optional `park` field guards against answering an outdated question. Set it to the task's `parks`
+    value, the number of times that the task has stopped for input. The request is rejected if that number has
+    changed.
     """
 
     task_id: KnownId
@@ -877,9 +885,9 @@ class RegisterJob(Model, frozen=True):
 
 
 class UpdateJob(Model, frozen=True):
-    """A report on a model job (an LLM call). Omitted fields keep their values.
+    """A request to update a model job (an LLM call). Omitted fields keep their values.
 
-    Only Tessera can set the status `cancel_requested`.
+    You cannot set `status` to `cancel_requested`. Tessera sets that status automatically.
     """
 
     job_id: KnownId
@@ -1010,9 +1018,9 @@ class Events(Answer, frozen=True):
 
 
 class Details(Model, frozen=True):
-    """The content of a task in a workspace (a tenant with private queues).
+    """The title, description and data of a task in a tenant's private queue.
 
-    `brief` describes the work, and `input` is optional structured data. An agent can see this content only
+    `brief` is the description, and `input` is optional structured data. An agent can see these fields only
     after it has claimed the task.
     """
 

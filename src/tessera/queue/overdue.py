@@ -35,9 +35,9 @@ TIMED_OUT = '{"timed_out":true}'
 
 
 def require_none(tx: Transaction, queue: QueueRow) -> None:
-    """Raise `Overdue` if the queue has timed work to process, such as an expired lease or a due retry.
+    """Raise `Overdue` if the queue has an expired lease, a due retry or another missed deadline.
 
-    This aborts the current operation. It is rerun automatically once that work is done.
+    The storage engine catches the exception, processes those items, and reruns the current operation.
     """
     if tx.quiet(queue.queue):
         return
@@ -50,8 +50,7 @@ def require_none(tx: Transaction, queue: QueueRow) -> None:
 def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     """Process one batch of a queue's expired leases, due retries and other timed changes.
 
-    Items are taken oldest first. Return how many were processed. If none were, tell `tx` to stop checking
-    this queue for overdue items, so that a claim is not restarted forever.
+    Items are taken oldest first. Return how many were processed.
     """
     expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
     if expired:
@@ -64,14 +63,15 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     settled = _settle(tx, runtime, lapsed + due) + len(opened)
     queue_limits.settle(tx, queue, opened)
     if not settled:
+        # Otherwise the interrupted operation would raise `Overdue` again, and be rerun forever.
         tx.skip_overdue(queue)
     return settled
 
 
 def settle_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
-    """Apply one task's timed change if it is due. Return 1 if the task changed, otherwise 0.
+    """Handle a task's deadline if it has passed. Return 1 if the task changed, otherwise 0.
 
-    The change is a lease expiry, a retry or delayed start, a timeout while waiting for input, or an automatic
+    The deadline can be for a lease expiry, a retry, a delayed start, a wait for input or an automatic
     cancellation.
     """
     task: TaskRow = tx.one("task_numbered", serial=serial)

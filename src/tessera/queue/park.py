@@ -25,11 +25,11 @@ from tessera.storage.port import Transaction
 def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> TaskView:
     """End a live lease without counting a failure, and make the task wait for input.
 
-    The task waits until `resume` is called or `resume_within` elapses. Its running LLM calls (model jobs) are
-    asked to stop.
+    The task waits until `resume` is called or `resume_within` elapses. Its running LLM calls are asked to
+    stop.
 
-    `reason` is the question to ask, and is listed with the other open questions. If the caller has already
-    asked an identical question that is still open, no duplicate is created.
+    Put your question in `reason`. It appears in the list of open questions. If you have already asked an
+    identical question that is still open, no duplicate is created.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     schema = schema_text.stored(request.input_schema, "input_schema")
@@ -57,9 +57,9 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
 
 
 def _open_question(tx: Transaction, caller: Caller, task: TaskRow, text: str, schema: str) -> str | None:
-    """Find an identical question that the caller has already asked, and return its id or None.
+    """Return the id of an identical, unanswered question from the same caller, or None.
 
-    The question must be unanswered, and must not belong to an earlier wait for input.
+    Only questions asked with `ask` can match. Questions from an earlier `park` call are ignored.
     """
     serials = json_text([task.serial])
     newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)

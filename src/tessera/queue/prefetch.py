@@ -105,8 +105,7 @@ def _named_reads(operation: str, request: object) -> Iterator[Read]:
 def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
     """Yield the queries to prefetch for an enqueue.
 
-    They look up each new task's queue, every task id that the specs mention, and each task's row in the
-    `lanes` table.
+    Among other things, they look up each new task's queue and every task id in `specs`.
     """
     for name, kind, effect in {(spec.queue, spec.kind, spec.effect_class) for spec in specs}:
         queue = Read("queue_named", (name,))
@@ -150,12 +149,13 @@ def _chained_claims(calls: Calls) -> Calls:
 
 
 def _claim_filter(calls: Calls) -> tuple[str | None, str | None, int] | None:
-    """Return `(kinds, effects, limit)`, the parameters for prefetching claimable tasks.
+    """Return `(kinds, effects, limit)`, the SQL parameters for prefetching claimable tasks.
 
-    `kinds` and `effects` are the first claim's filters, as JSON arrays. `limit` is the total number of tasks
-    requested by all the claims that have the same API key and filters.
+    `calls` is a batch of claim requests, and the prefetch is tailored to the first one. `kinds` and `effects`
+    are the task kinds and side effects that it accepts, as JSON arrays. `limit` is the total number of tasks
+    wanted by all requests with the same API key and filters.
 
-    Return None if the API key does not allow the first claim.
+    Return None if the first request is not permitted.
     """
     try:
         kinds, effects = (
@@ -175,8 +175,8 @@ def _queue_names(request: Claim) -> list[str]:
 def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
     """Yield the queries to prefetch on PostgreSQL for the claim requests in `calls`.
 
-    The queries need the queue's id. So nothing is yielded if the first request names several queues, or if
-    its queue is not cached yet.
+    The prefetch covers one queue: the one in the first request. Nothing is yielded if that request names
+    several queues, or if the queue's id is not cached yet.
     """
     names = _queue_names(calls[0][1])
     queue: QueueRow | None = planner.recall("queue_named", name=names[0]) if len(names) == 1 else None
@@ -204,7 +204,8 @@ def _postgres_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
     """Yield the queries to prefetch on Cloudflare D1 for the claim requests in `calls`.
 
-    Each requested queue is looked up. If its row is already cached, its next tasks are fetched too.
+    Each requested queue is looked up. The query for its next tasks needs the queue's id, so it is included
+    only if that id is already cached.
     """
     queues: dict[str, QueueRow] = {}
     for caller, request in calls:
@@ -242,10 +243,9 @@ def _d1_claim_reads(planner: Planner, calls: Calls) -> Iterator[Read]:
 
 
 def _briefs(rows: list[Any]) -> Iterator[tuple[Read, list[BriefRow]]]:
-    """Yield `(query, result)` cache entries for the task inputs that were loaded along with `rows`.
+    """Yield `(query, result)` cache entries for the task inputs in `rows`, to save a round trip later.
 
-    This saves a round trip later. Large inputs are not loaded with their rows. If any input is missing, yield
-    nothing, because the query has to run anyway.
+    Rows do not include large inputs. If any row lacks its input, nothing is cached.
     """
     briefs = [BriefRow(row.serial, row.sha256, row.brief, row.traceparent) for row in rows if row.sha256]
     if all(brief.brief is not None for brief in briefs):

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 
 
 def deal(weights: Sequence[int], available: Sequence[int], draws: Iterable[float]) -> list[int]:
-    """Choose a queue for each task of a claim, and return the indexes of the chosen queues.
+    """Choose which queue to take each task from, and return the indexes of the chosen queues.
 
     `draws` holds one random number in [0, 1) per task. A queue's chance is proportional to its weight. Empty
     queues are skipped, and the result is shorter than `draws` if all queues run out of tasks.

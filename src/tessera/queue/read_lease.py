@@ -17,10 +17,10 @@ from tessera.storage.port import Transaction
 
 
 def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadLease) -> LeaseText:
-    """Read a leased task's input, notes or other data in pieces.
+    """Read a byte range of a large field of a lease, such as the task's input or notes.
 
-    `part` selects the data, such as `brief` (the task's input) or `notes`. The response is a byte range of
-    that data's JSON text. Only the lease holder may read it.
+    `part` names the field, such as `brief` (the input) or `notes`. The range refers to the field's JSON text.
+    Only the lease holder may read it.
     """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)

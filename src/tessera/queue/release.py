@@ -13,9 +13,10 @@ from tessera.storage.port import Transaction
 def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release) -> TaskView:
     """End a live lease without counting a failure.
 
-    The task becomes ready again, immediately or after a delay. Its running LLM calls (model jobs) are asked
-    to stop. After hitting a provider's rate limit, set `pause_seconds` to also hold back other tasks with the
-    same resources (or, if it has none, the same kind).
+    The task becomes ready again, immediately or after a delay. Its running LLM calls are asked to stop.
+
+    After hitting a provider's rate limit, set `pause_seconds` to also pause other tasks that use the same
+    resources. If this task uses no resources, tasks of the same `kind` are paused.
     """
     queue_limits.check_pause_length(caller, request.pause_seconds)
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)

@@ -61,9 +61,9 @@ def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> s
 
 
 def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
-    """Return the idempotency key hashes in `hashes` that were used by tasks that are now deleted.
+    """Return the subset of `hashes` that belong to the idempotency keys of deleted tasks.
 
-    The hashes outlive their tasks, so that a repeated submit is still recognized.
+    These hashes are kept so that a worker's retried `submit` request is still recognized as a duplicate.
     """
     if not hashes or not _has_removals(tx):
         return set()
@@ -143,14 +143,14 @@ def key_lookups(keys: Sequence[str]) -> str:
 
 
 def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool) -> Receipt:
-    """Handle a submit for a task that retention has deleted, by returning the original receipt.
+    """Return the original receipt when a worker resends its result for a task that has been deleted.
 
     Pass `is_taken=True` if the idempotency key is already known to belong to another task.
 
     Raises:
         NotFound: The task is unknown.
         IdempotencyConflict: The idempotency key belongs to another task.
-        StaleLease: The idempotency key is new, so this is a late submit, not a repeat.
+        StaleLease: No result was ever accepted with this idempotency key, and the lease is now gone.
     """
     assert request.idempotency_key is not None
     rows = visible(tx, caller, request.task_id)

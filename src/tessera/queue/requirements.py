@@ -46,10 +46,10 @@ def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, in
 def inherited(
     tx: Transaction, parent: TaskRow, children: list[NewTask]
 ) -> tuple[list[NewTask], list[RequirementRow]]:
-    """Copy the parent's requirement (which agents may claim the task) to its children.
+    """Give `children` the role and capabilities that an agent needs to claim `parent`.
 
-    Return the updated children, and any new `requirements` rows that the caller must insert. A new row may be
-    needed when a child goes to a different queue.
+    Return the updated children, and any new `requirements` rows that the caller must insert. These rows are
+    stored per queue, so a child in another queue may need a new one.
     """
     if parent.requirement is None:
         return children, []

@@ -16,19 +16,20 @@ from tessera.storage.port import Transaction
 
 
 def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -> TaskView:
-    """Supply the input that a parked (waiting) task asked for, and make the task ready.
+    """Supply the input that a waiting task asked for, and make the task ready.
 
-    The API key that parked the task cannot resume it, unless the key is an admin key.
+    The API key that asked for the input cannot supply it, unless the key is an admin key.
 
-    To avoid answering an outdated question, set the request's `park` to the task's `parks` counter (how often
-    it has stopped for input). The request is rejected if the counter has changed since you read it.
+    The optional `park` field guards against answering an outdated question. Set it to the task's `parks`
+    value, the number of times that the task has stopped for input. The request is rejected if that number has
+    changed.
     """
     document = canonical(request.input, "input", INPUT_BYTES_MAX)
     task = resumable_task(tx, caller, request.task_id)
     if request.park is not None and request.park != task.parks:
         raise InvalidState(
-            f"park: this answer is for question {request.park}, but the task is now waiting on question "
-            f"{task.parks}: read the current question and answer that"
+            f"park: the request answers question {request.park} (its `park` field), but the task is now "
+            f"waiting on question {task.parks}: read the current question and answer that"
         )
     resumption = stored_questions.resumption(tx, runtime, caller, task, document)
     view = tasks.view(tx, caller, resumption.after)
@@ -56,10 +57,10 @@ def require_parked(tx: Transaction, task: TaskRow) -> None:
     if task.state == WAITING and task.wait_reason == INPUT:
         return
     if task.parks and any(row.park == task.parks for row in tx.all("inputs_of", serial=task.serial)):
-        raise InvalidState("the task is not parked: it was already resumed and needs no further answer")
+        raise InvalidState("the task is not waiting for an answer: it was already resumed")
     if task.state in ENDED:
-        raise InvalidState(f"the task is not parked: it is {STATES[task.state]}, so it needs no answer")
+        raise InvalidState(f"the task is not waiting for an answer: it has ended ({STATES[task.state]})")
     raise InvalidState(
-        "the task is not parked: it is not waiting for an answer yet. Try again when its question "
-        "appears in `tessera questions list --open`"
+        "the task is not waiting for an answer yet: try again when its question appears in "
+        "`tessera questions list --open`"
     )

@@ -1,8 +1,10 @@
 """Stop the author of a code change from approving or rejecting that change.
 
-A code review is stored as a question, whose answer schema lists the ids of the tasks under review. An author
-is an API key or worker that submitted the result of one of those tasks. The check applies to every interface
-through which an answer can arrive.
+A code change is the result of one or more tasks. Its authors are the API keys and workers that submitted
+those results.
+
+To request a review, a task asks a question and tags it with the ids of the tasks under review (see `tag`).
+Every answer to a tagged question is checked here, whichever interface it comes from.
 """
 
 from __future__ import annotations
@@ -26,28 +28,30 @@ _TAG: Final = "review-of "
 
 
 def tag(task_ids: Iterable[str]) -> str:
-    """Return the marker that identifies a question as a code review of the tasks in `task_ids`.
+    """Return a tag that marks a question as a request to review the code from `task_ids`.
 
-    Put the marker in the `$comment` of the question's answer schema.
+    Each question can have a JSON Schema for its answer. Put the tag in that schema's `$comment`.
     """
     return _TAG + " ".join(task_ids)
 
 
 def named_in(schema: Any) -> list[str]:
-    """Return the ids of the tasks under code review, as listed in the `$comment` of an answer schema.
+    """Return the ids of the tasks under code review, given the JSON Schema for the reviewer's answer.
 
-    Return an empty list if the schema does not belong to a code review.
+    The ids are stored in the schema's `$comment`. Return an empty list for any other schema.
     """
     comment = schema.get("$comment") if isinstance(schema, dict) else None
     return comment.split()[1:] if isinstance(comment, str) and comment.startswith(_TAG) else []
 
 
 def refuse(tx: Transaction, caller: Caller, worker: str | None, parked: TaskRow, schema: str) -> None:
-    """Raise `Forbidden` if the caller may not approve or reject a code change.
+    """Raise `Forbidden` if an agent or the code's own author tries to answer a code review.
 
-    Agents may not, and neither may the API key or `worker` that produced the change. `parked` is the task
-    that is waiting for the decision. Do nothing if `schema`, the JSON Schema for the answer, does not belong
-    to a code review.
+    The author is recognized by API key or by `worker` name.
+
+    Args:
+        parked: The task that is waiting for the answer.
+        schema: The JSON Schema for the answer. Only schemas tagged as code reviews are checked.
     """
     if _TAG not in schema or not (task_ids := named_in(msgspec.json.decode(schema))):
         return
@@ -79,7 +83,8 @@ def refuse_in_client(answer: Any) -> None:
 
 def _from_agent() -> Forbidden:
     return Forbidden(
-        "an agent cannot decide on a review, and this command runs in an agent's environment or worktree",
+        "this command is running in an agent's environment or worktree, and an agent cannot decide "
+        "whether to approve a change",
         next="A person must decide, in a terminal in their own checkout or in the web UI.",
     )
 
@@ -89,8 +94,8 @@ def _authors(
 ) -> Iterator[tuple[str | None, str | None]]:
     """Yield the (API key id, worker name) that submitted each completed task in `task_ids`.
 
-    Only the event log records the key. If the event has been deleted, fall back to the API key that requested
-    the review (`parked.parked_by`).
+    Both come from the task's `submitted` event. If that event has been deleted, yield the key that put
+    `parked` up for code review instead, with no worker name.
     """
     last = tx.one("last_seq").value or 0
     for task in tasks.tasks_by_id(tx, task_ids).values():

@@ -115,8 +115,10 @@ class ReadyRow(TaskRow, frozen=True):
 class KeyHolder(Row, frozen=True):
     """The latest task that was enqueued with a given `unique_key`, which prevents duplicate tasks.
 
-    `after_end` is how many microseconds the task keeps blocking duplicates after it succeeds. If `after_end`
-    is None, the task stops blocking duplicates as soon as a worker claims it.
+    `after_end` determines how long the task blocks duplicates:
+
+    - A number: until the task ends, plus that many microseconds if it succeeded.
+    - None: only until a worker claims the task (`unique_until="claimed"`).
     """
 
     unique_key: str
@@ -170,7 +172,7 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A waiting task, and how many of its children and dependencies end in this transaction.
+    """A waiting task, and how many of its children and dependencies have just finished.
 
     The task may still be waiting for others.
     """
@@ -354,7 +356,8 @@ class RequirementRow(Row, frozen=True):
 class LeafRow(Row, frozen=True):
     """The summary of a task's result that is kept after the task is deleted.
 
-    These fields are hashed into one leaf of a Merkle tree, so that the result can still be proved.
+    These fields are hashed into one leaf of a Merkle tree, so that Tessera can still prove that the result
+    was submitted.
     """
 
     leaf: int
@@ -366,10 +369,12 @@ class LeafRow(Row, frozen=True):
 
 
 class RemovedTask(LeafRow, frozen=True):
-    """A record of one result of a task that the retention policy has deleted.
+    """What remains of a task after the retention policy has deleted it.
 
-    A task that ended without a result has one record, with its final state. In a search by idempotency key,
-    `found_by` is the hash of the key that matched.
+    There is one row for each result that a worker submitted. A task with no results has one row, with its
+    final state.
+
+    `found_by` is set only by lookups by idempotency key, and holds the hash of the matching key.
     """
 
     removed_on: int

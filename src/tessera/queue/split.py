@@ -34,8 +34,9 @@ def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> 
 def fan_out(tx: Transaction, runtime: Runtime, caller: Caller, request: FanOut) -> Children:
     """Create up to 10,000 child tasks and end the lease. The parent waits until every child has finished.
 
-    Use this instead of `split` for large batches. `split` limits how many unfinished descendants a top-level
-    task can have. `fan_out` applies that limit only in a tenant's private (workspace) queues.
+    Use this for large workflows. Unlike `split`, it allows more than 10,000 unfinished tasks under one
+    top-level task. That cap still applies in a tenant's private queues, to bound how many tasks the tenant's
+    agents can create.
     """
     return _create_children(tx, runtime, caller, request)
 
@@ -90,7 +91,8 @@ def _check_descendant_limit(tx: Transaction, parent: TaskRow, children: int) -> 
     unfinished = tx.one("unfinished_under_root", serial=parent.serial).value
     if unfinished + children > DESCENDANTS_UNFINISHED_MAX:
         raise InvalidRequest(
-            f"children: a root task can have at most {DESCENDANTS_UNFINISHED_MAX:,} unfinished descendants"
+            f"children: a top-level task can have at most {DESCENDANTS_UNFINISHED_MAX:,} unfinished "
+            "descendants: create fewer children at a time"
         )
 
 
@@ -150,16 +152,13 @@ def _uses(parent: TaskRow, child: Child) -> str | None:
 def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:
     """Raise `InvalidRequest` if a child task breaks the rules of workspaces (tenants).
 
-    The child must be in the same workspace as its parent, or both must be in none. In a workspace, `kind`
-    must be the string `lite`, and `brief` must have the form `{"title": ..., "brief": ...}`, with an optional
-    `input` field.
+    The child must be in the same workspace as its parent, or both must be in none. Workspaces allow only one
+    task kind, named `lite`, and only inputs that `brief_details.of_brief` can parse.
     """
     if queue.workspace_id != parent_queue.workspace_id:
         raise InvalidRequest(f"{place}.queue: must be in the same workspace as the parent's queue")
     if parent_queue.workspace_id is None:
         return
     if kind != LITE:
-        raise InvalidRequest(
-            f"{place}.kind: must be `{LITE}`, the only kind allowed in a workspace (a tenant's queues)"
-        )
+        raise InvalidRequest(f"{place}.kind: must be `{LITE}`, because this queue belongs to a workspace")
     brief_details.of_brief(brief, place)

@@ -14,7 +14,7 @@ from tessera.storage.port import Overdue, Transaction
 
 
 class Resumption(Struct, frozen=True):
-    """A plan for resuming a waiting task with an answer. `write_resumption` saves it.
+    """The database changes that resume a waiting task with an answer. `write_resumption` applies them.
 
     `before` and `after` are the task's old and new rows. `document` is the answer, as JSON.
     """
@@ -56,9 +56,11 @@ def resumption(
 ) -> Resumption:
     """Validate `document` as the input that `task` is waiting for, and return the changes to write.
 
+    `where` is the field name to use in error messages.
+
     Raises:
-        InvalidRequest: `document` does not match the task's schema. The message names the field `where`.
-        Forbidden: An agent or the code's author is trying to answer a code review.
+        InvalidRequest: `document` does not match the task's schema.
+        Forbidden: The task is waiting for a code review, and the caller is an agent or the code's author.
     """
     if task.due is not None and task.due <= tx.now:
         raise Overdue(partial(overdue.settle_task, task.serial))
@@ -88,7 +90,8 @@ def write_answer(
 ) -> None:
     """Mark a question as answered, and store the answer.
 
-    Pass None for `answer` if the value is already stored as the input that resumed the task.
+    An answer that resumes a waiting task is stored with the task instead of the question. In that case, pass
+    None for `answer`.
     """
     values = dict(answer=answer, answered_by=worker or caller.name, answer_key=caller.key_id, now=tx.now)
     tx.write("answer_question", question_id=question_id, **values)

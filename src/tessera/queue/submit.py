@@ -41,10 +41,9 @@ _KEY_CONFLICT = "the idempotency key was used for another task: choose a differe
 
 
 class SubmitGroup:
-    """The state shared by all the `submit` requests in one transaction.
+    """A batch of task results that workers are submitting in one transaction.
 
-    It loads the tasks up front. It also holds the accepted results until they are saved, so that a duplicate
-    request in the same transaction is detected.
+    Accepted results are kept here until they are saved, so that duplicates within the batch are detected.
     """
 
     def __init__(self, tx: Transaction, requests: Sequence[tuple[Caller, Submit]]) -> None:

@@ -29,18 +29,18 @@ Claims = list[tuple[Caller, ClaimBatch]]
 
 
 class BehindWaitingClaims(SubmitAndClaim, frozen=True):
-    """A `SubmitAndClaim` request that must not overtake workers who are already waiting for a task.
+    """A request to submit results and claim tasks, made while other workers are waiting for a task.
 
-    A submit can make other tasks ready, and this request's claim would be the first to see them. The claim is
-    skipped in that case, so that the waiting workers get those tasks.
+    The waiting workers come first. If saving the results could make new tasks ready, this request claims
+    nothing.
     """
 
 
 def without_claim(request: SubmitAndClaim) -> SubmitAndClaim:
     """Return a copy of `request` that submits its results but claims no new tasks.
 
-    The copy keeps the idempotency key. If an earlier attempt at this request leased tasks, the copy still
-    returns those leases.
+    The copy keeps the idempotency key. So if `request` is a retry, the response still includes the leases
+    that were granted the first time.
     """
     return structs.replace(request, limit=0)
 
@@ -75,8 +75,8 @@ def submit_and_lease(
 def _may_share(tx: Transaction, claims: Claims) -> bool:
     """Return True if any of the claims may be subject to a cross-queue limit.
 
-    Such a claim needs a global lock, and submits must not wait for that lock. `submit_and_claim` therefore
-    writes the task results first, and then tries the claims as a separate step.
+    If so, the caller must save the task results before it runs the claims. Such claims need a global lock,
+    and waiting for it must not delay the results.
     """
     names = {name for _, each in claims if each.limit for name in (each.queue, *(each.queues or ())) if name}
     return shared_usage.apply_to(tx, (tx.one("queue_named", name=name) for name in sorted(names)))
@@ -85,8 +85,8 @@ def _may_share(tx: Transaction, claims: Claims) -> bool:
 def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
     """Return True if saving the results in `submits` could change which tasks `claims` receive.
 
-    For example, a result can make a dependent task ready. It can also end a lease that a retried claim would
-    have returned.
+    For example, a result can make a dependent task ready. A result also ends a lease, which matters if a
+    claim is a retry, because a retry returns the original claim's live leases.
     """
     keys = {request.idempotency_key for _, request in claims} - {None}
     return bool(submits.waiters) or any(
@@ -104,8 +104,8 @@ def _lease_afterwards(
     """Run the claim part of each `submit_and_claim` request, once the submit part is written.
 
     Return each claim's outcome. If the database cannot run the claims now, every outcome is None, and the
-    workers must claim again. Cloudflare D1 can never run them, because it cannot read after a write.
-    PostgreSQL skips them if they could deadlock.
+    workers must claim again. Cloudflare D1 can never run them, because its transactions cannot read after a
+    write. PostgreSQL skips them if they could deadlock.
     """
     claims = [
         (caller, similar_claims.claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))
@@ -127,8 +127,8 @@ def _lease(
 ) -> list[Any]:
     """Lease tasks for `claims`, and return the outcome of each claim.
 
-    `unwritten` holds submitted task results that are not saved yet. This function saves them after choosing
-    the tasks, because a transaction must finish all reads before its first write.
+    `unwritten` holds task results to save as well. They are saved after the tasks are chosen, because
+    Tessera's storage layer does not allow reads after a transaction's first write.
     """
     wanted = [(caller, request) for caller, request in claims if request.limit]
     try:

@@ -97,7 +97,7 @@ def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTas
 def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str, NamedTask]:
     """Map the id of each requeued task in `dependencies` to the task that has replaced it.
 
-    This is used to redirect dependencies on a failed task to its retry.
+    A task that depends on a failed task can then wait for the replacement instead.
     """
     old = {task.serial: task for task in dependencies}
     later = lineages.successors(tx, old.values())
@@ -121,9 +121,9 @@ def accessible_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 
 
 def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
-    """Return all queues sorted by name, except the private queues of other tenants.
+    """Return the queues of the caller's tenant, sorted by name. Admin keys get the queues of all tenants.
 
-    The result may include queues that the caller's API key has no permission for.
+    Callers without a tenant get the queues without one. Per-queue permissions are not checked.
     """
     queues: list[QueueRow] = tx.all("all_queues")
     return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
@@ -207,10 +207,7 @@ def move_all(
 
 
 def renew(tx: Transaction, before: TaskRow, after: TaskRow, key_id: str | None) -> None:
-    """Replace a live lease with its renewal, and update the task, timer and event log.
-
-    The task counts do not change.
-    """
+    """Replace a live lease with its renewal, schedule the new expiry, and log a `renewed` event."""
     assert after.expires_at is not None
     tx.save("save_task", after)
     tx.save("renew_lease", after)
@@ -229,7 +226,7 @@ def edit(tx: Transaction, before: TaskRow, after: TaskRow) -> None:
     """Write the edited settings of a task that is not leased.
 
     The task keeps its state. If it moves to another queue, the task counts of both queues are updated. Before
-    such a move, create any missing `lanes` row with `add_lanes`.
+    such a move, call `missing_lanes` and `add_lanes` to prepare the new queue for this kind of task.
     """
     tx.save("edit_task", after)
     if before.state == READY:
@@ -257,8 +254,7 @@ def next_due(task: TaskRow | NewTask) -> int | None:
 def missing_lanes(tx: Transaction, wanted: set[tuple[int, str, int]]) -> list[tuple[int, str, int]]:
     """Return the entries of `wanted` that have no row in the `lanes` table yet.
 
-    A lane is the part of a queue for tasks of one kind and one effect class (allowed side effects). Each
-    entry is a (queue, kind, effect class) tuple.
+    That table needs a row for each combination of (queue, task kind, allowed side effects) that tasks use.
     """
     return [
         (queue, kind, effect)
@@ -282,8 +278,7 @@ def add_all(
     """Insert new tasks and their inputs, update the task counts, and record an event for each task.
 
     `data` is the JSON event data, keyed by task id. Each dependency must already exist or come earlier in
-    `new`. Call `add_lanes` first, so that the `lanes` table has a row for each task's queue, kind and effect
-    class.
+    `new`. Each task refers to a row in the `lanes` table, so create any missing rows first with `add_lanes`.
     """
     if not new:
         return

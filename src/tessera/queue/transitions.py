@@ -98,8 +98,8 @@ def leased(
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """Extend a lease after a heartbeat. Only the expiry time changes.
 
-    The new expiry time comes from the queue's heartbeat settings. In a tenant's private queue, an agent may
-    have asked for a longer lease than that, and then keeps the later expiry time.
+    The new expiry time comes from the queue's heartbeat settings. In multi-tenant queues, agents can request
+    long leases, so a heartbeat there never shortens the lease.
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
@@ -126,9 +126,9 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 
 
 def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_seconds: int) -> TaskRow:
-    """Lease a ready task to the agent whose bid for it won.
+    """Return `task` as leased to `agent_id`, the agent that won the bidding for it.
 
-    This is for lite claims, in which agents bid for tasks on a public, ordered log.
+    Bidding is an alternative to an ordinary claim, in which a public, ordered log decides who gets the task.
     """
     until = now + lease_seconds * SECOND_US
     return replace(
@@ -151,8 +151,8 @@ def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_second
 def voided(task: TaskRow, now: int) -> TaskRow:
     """Increment a ready task's fencing token, so that earlier bids for the task become invalid.
 
-    Use this when agents have bid for the task (in a lite claim), but none of them got the lease. Each bid
-    names the token that it was made for.
+    In some queues, agents compete for a task by posting bids to a public log. Each bid is valid for one
+    fencing token. Use this if none of the bidders got the lease.
     """
     return replace(task, revision=task.revision + 1, updated_at=now, fencing_token=task.fencing_token + 1)
 
@@ -221,9 +221,9 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskR
 
 
 def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
-    """Make a task wait for the given number of additional children and dependencies.
+    """Add `children` and `dependencies` to the counts of tasks that `task` is still waiting for.
 
-    When a failed child or dependency is requeued, the task must wait for the replacement.
+    Use this when one of its failed children or dependencies is requeued, so that it waits for the new run.
     """
     more = replace(
         task,

@@ -82,9 +82,9 @@ class Inheritance:
         self._taken: dict[tuple[int, str], str] = {}  # keys taken by successors in this transaction
 
     def load(self, queues: Mapping[int, int]) -> None:
-        """Load the `unique_key` of each task to requeue, and find which task holds that key now.
+        """Load the unique keys of the tasks that are being requeued, and find who holds each key now.
 
-        `queues` maps each task's serial (row number) to the id of the queue that its replacement will join.
+        `queues` maps each task's serial (row number) to the id of the queue in which it will run again.
         """
         wanted: dict[int, set[str]] = {}
         for key in self._tx.all("original_keys", serials=json_text(sorted(queues))):
@@ -93,10 +93,14 @@ class Inheritance:
         self._holders |= holders_of(self._tx, wanted)
 
     def take(self, new: NewTask, lineage: Sequence[int]) -> NewTask:
-        """Transfer a failed task's `unique_key` to its replacement `new`, and return the updated copy.
+        """Return a copy of `new` with the `unique_key` of the failed task that it replaces.
 
-        `lineage` has the row numbers of the failed task and its earlier or later replacements. Pass them to
-        `load` first. Raise `InvalidState` if another task now holds the key.
+        Args:
+            lineage: The row numbers of the original task and of all its requeued copies. Their keys must
+                already have been loaded with `self.load`.
+
+        Raises:
+            InvalidState: Another task now holds the key.
         """
         key = next((self._keys[serial] for serial in lineage if serial in self._keys), None)
         if key is None:
@@ -107,8 +111,8 @@ class Inheritance:
             other = holder.task_id
         if other is not None:
             raise InvalidState(
-                f"task {other} holds the same unique key: use that task, or try again after it has ended "
-                "and its `unique_seconds`, if any, have passed"
+                f"task {other} holds the same unique key: use that task, or try again after it has ended. "
+                "A task enqueued with `unique_seconds` keeps the key for that long after it succeeds"
             )
         self._taken[place] = new.task_id
         before = 0 if holder is None else holder.serial

@@ -50,11 +50,11 @@ def claims(
 def submit_and_claim(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SubmitAndClaim
 ) -> SubmittedAndClaimed:
-    """Submit several results and lease up to `limit` tasks, in one request and one commit.
+    """Submit several results and claim up to `limit` new tasks, in one request and one commit.
 
-    The results are saved even if no task can be claimed. The claim does not wait for tasks, and its errors
-    are not reported. If `leases` is empty, call `claim_batch` after `retry_after_seconds` to get tasks or see
-    the error.
+    The results are saved even if the claim fails or finds nothing. The claim does not wait for tasks, and its
+    errors are not reported. If the response has no leases, wait for its `retry_after_seconds`, and then call
+    `claim_batch` to get tasks or see the error.
 
     Repeating the request returns the original receipts and the leases that are still live.
     """
@@ -69,9 +69,10 @@ def submits_and_claims(
 
 
 def _require_current(tx: Transaction, runtime: Runtime, queue: int) -> None:
-    """Interrupt the claim if one of the queue's schedules is due, by raising `Overdue`.
+    """Raise `Overdue` if one of the queue's schedules is due.
 
-    The claim is rerun automatically once the scheduled tasks have been enqueued.
+    The storage engine then enqueues the scheduled tasks and reruns the worker's claim, which can now find
+    them.
     """
     clock: SlotClock = tx.one("slot_clock", queue=queue)
     if (clock.next_at is not None or clock.settled_at is not None) and is_due(clock, wall_clock(runtime)):

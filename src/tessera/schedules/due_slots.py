@@ -113,9 +113,10 @@ class Slots(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """The planned result of running one due schedule.
+    """The changes to save for one due schedule, apart from its new tasks.
 
-    It has the schedule's updated row, the runs that are skipped, and any earlier run to cancel.
+    Depending on its `overlap` setting, a schedule that is still running may skip the new task or cancel the
+    previous one.
     """
 
     row: ScheduleRow  # as it will be saved
@@ -124,9 +125,10 @@ class Outcome(Struct, frozen=True):
 
 
 class Plan(Struct, frozen=True):
-    """The unsaved changes for a batch of due schedules, chiefly the tasks to create.
+    """The tasks to create and the rows to update for a batch of due schedules.
 
-    `cancelled` holds unfinished earlier runs, for schedules whose `overlap` is `cancel`.
+    `cancelled` holds the tasks to cancel. A schedule with `overlap="cancel"` cancels its previous task if
+    that is still unfinished.
     """
 
     new: NewTasks
@@ -160,8 +162,8 @@ class Plan(Struct, frozen=True):
 def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -> Plan:
     """Work out which tasks to create for the due schedules in `page`, and which earlier runs to cancel.
 
-    The plan may cover only the first few schedules, if a task is rejected or two schedules affect the same
-    task. The rest stay due, and a later call handles them.
+    The plan may cover only the first few schedules. This happens if one of the new tasks cannot be enqueued,
+    or if one schedule would cancel another schedule's task. The rest stay due, and a later call handles them.
     """
     unfinished = _unfinished(tx, [slots.row for slots in page if slots.task_ids])
     while True:
@@ -206,8 +208,8 @@ def _plan_together(
 def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
     """Return the specs of the tasks to create for a due schedule.
 
-    `before` is the schedule's previous task if that is still unfinished, and otherwise None. The schedule's
-    `overlap` setting decides how an unfinished task affects the new runs.
+    `before` is the schedule's previous task, if it is still unfinished. With `overlap="skip"`, no task is
+    created while `before` is unfinished. With `overlap="wait"`, the new tasks run after it.
     """
     row, wanted = slots.row, slots.task_ids
     if row.overlap in ("skip", "cancel"):  # one task at a time, so keep only the last slot
@@ -221,10 +223,10 @@ def _specs(slots: Slots, before: TaskRow | None) -> list[TaskSpec]:
 
 
 def _interfere(planned: Plan, unfinished: list[TaskRow | None]) -> bool:
-    """Return True if the plan cancels a task that more than one schedule is tracking.
+    """Return True if `planned` cancels a task that belongs to more than one schedule.
 
-    A schedule with `overlap="cancel"` cancels its unfinished task when it is due again. Two schedules can
-    have the same task if they use the same `unique_key`.
+    These schedules must then be planned separately. Two schedules can share a task if they use the same
+    `unique_key`.
     """
     if planned.cancelled is None:
         return False

@@ -8,8 +8,7 @@ from tessera.core.rows import Row
 class ScheduleRow(Row, frozen=True):
     """A stored schedule.
 
-    Its times follow the system clock, which can be set back. Task and event timestamps differ in that they
-    never decrease.
+    Its timestamps follow the system clock, so they can go backwards if the clock is set back.
     """
 
     name: str

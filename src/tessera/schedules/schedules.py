@@ -160,7 +160,7 @@ def _merged(before: str, changes: Raw) -> str:
     try:
         fields = msgspec.json.decode(changes, type=dict[str, Raw])
     except msgspec.MsgspecError as error:
-        raise InvalidRequest("task: must be an object with the fields of enqueue") from error
+        raise InvalidRequest("task: must be a JSON object with fields such as `queue` and `brief`") from error
     fields = {**msgspec.json.decode(before, type=dict[str, Raw]), **fields}
     merged = {name: value for name, value in fields.items() if value != NULL}
     return canonical(Raw(msgspec.json.encode(merged)), "task", BRIEF_BYTES_MAX)

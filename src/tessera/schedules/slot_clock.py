@@ -13,9 +13,9 @@ LATE_US = SLOT_LATE_SECONDS * SECOND_US
 def wall_clock(runtime: Runtime) -> int:
     """Return the wall-clock time in microseconds, rounded down to a whole second.
 
-    Schedules are only due on whole seconds, so no precision is lost. Rounding keeps query parameters stable,
-    so an operation that is rerun can reuse cached query results.
+    Schedules are only due on whole seconds, so no precision is lost.
     """
+    # Rounding keeps SQL parameters stable, so an operation that is rerun can reuse cached query results.
     return runtime.now_us() // SECOND_US * SECOND_US
 
 

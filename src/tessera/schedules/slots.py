@@ -1,7 +1,8 @@
 """Compute a schedule's slots: the times at which it is due. All times are microseconds since the Unix epoch.
 
-The CronSim library follows Debian's cron, including at daylight saving changes. A slot in a skipped hour runs
-right after the change. A slot in a repeated hour runs only the first time.
+Cron expressions are evaluated with the CronSim library. It follows Debian's cron, including at daylight
+saving changes. A slot in a skipped hour runs right after the change. A slot in a repeated hour runs only the
+first time.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Times(Struct, frozen=True):
 def checked(times: Times) -> Times:
     """Return `times` unchanged, or raise `InvalidRequest` if it is invalid."""
     if (times.cron is None) == (times.every_seconds is None):
-        raise InvalidRequest("cron: specify exactly one of cron and every_seconds")
+        raise InvalidRequest("cron: specify either a cron expression or `every_seconds`, but not both")
     try:
         _zone(times.timezone)
     except (ValueError, OSError, LookupError) as error:
@@ -104,10 +105,10 @@ def _slots(times: Times, after: int) -> Iterator[int]:
 
 
 def _start_of_last(times: Times, until: int, most: int) -> int:
-    """Return a time that is earlier than the schedule's last `most` runs before `until`.
+    """Step back from `until` by at least `most` scheduled times, and return the resulting timestamp.
 
-    The caller lists the runs from that time onwards. The result may be earlier than necessary: for a cron
-    expression, it has a one-day margin for daylight saving changes.
+    This gives a starting point for listing a schedule's most recent runs. For a cron expression, the result
+    is one extra day earlier, to allow for daylight saving changes.
     """
     if times.every_seconds is not None:
         return until - (most + 1) * times.every_seconds * SECOND_US

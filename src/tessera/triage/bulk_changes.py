@@ -121,11 +121,11 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Di
 
 
 def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange) -> Change:
-    """List the tasks that a bulk requeue, cancel, dismissal or edit affected.
+    """List the tasks affected by a bulk change: a requeue, cancel, dismissal or edit.
 
-    `tessera tasks undo` uses the list to reverse the change. The tasks are found in the event log, and each
-    call searches up to 500,000 events. Cancelled tasks are listed oldest first, so each comes after its
-    dependencies.
+    `tessera tasks undo` uses the list to reverse the change. Cancelled tasks are listed oldest first, so that
+    an undo can requeue each one after its dependencies. The tasks are found in the event log, and each call
+    searches up to 500,000 events.
     """
     grants.require_admin(caller)
     last = tx.one("last_seq").value or 0
@@ -204,8 +204,8 @@ def _may_cancel(caller: Caller, row: TaskRow) -> None:
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:
     """Find the tasks that have started. Map each task's id to a reason, such as "a worker has claimed it".
 
-    A task also counts as started if one of its unfinished descendants has been claimed. This can happen when
-    a parent is requeued together with its children.
+    A task also counts as started if one of its unfinished descendants has been claimed. A requeued parent can
+    have such descendants before it has run itself.
     """
     started = {row.task_id: "a worker has claimed it" for row in rows if row.attempts}
     for row in rows:

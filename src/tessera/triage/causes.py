@@ -55,8 +55,10 @@ def cause_of(error: str | None) -> str:
 def truncate_error(error: str, *, keep_end: bool = False) -> str:
     """Truncate an error to the maximum size that a task can store.
 
-    Keep the beginning of the text, or the end if `keep_end` is true. Reports group failures by a fingerprint
-    of the error text. If truncation changes the fingerprint, a header with the original one is added.
+    Keep the beginning of the text, or the end if `keep_end` is true.
+
+    Similar errors are grouped by a fingerprint of their text. If truncation would change the fingerprint, the
+    result starts with a header that records the full error's fingerprint.
     """
     data = error.encode(errors="replace")
     if len(data) <= ERROR_BYTES_MAX:
@@ -77,8 +79,8 @@ def truncate_error(error: str, *, keep_end: bool = False) -> str:
 def error_excerpt(error: str) -> str:
     """Shorten an error for display in a list.
 
-    Return the beginning of the error if it contains the main message. Otherwise, as with a long traceback,
-    return the one-line summary from `error_summary`.
+    Usually this returns the beginning of the error. If the main message comes later, as in a long traceback,
+    it returns a one-line summary instead.
     """
     beginning = error[:ERROR_SHOWN_CHARS_MAX]
     if beginning == error:

@@ -29,9 +29,10 @@ TOKENS: Final = (
 def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) -> Costs:
     """Add up the costs of the LLM calls in the queues that the caller can read.
 
-    At most the newest 50,000 calls are read. Unless there are more than that, the calls of tasks that the
-    retention policy has deleted are included too, as daily totals (UTC). A daily total counts in full if any
-    part of its day is within the requested period.
+    Costs of deleted tasks are included as daily totals (UTC). A daily total counts in full if any part of its
+    day is within the requested period.
+
+    If more than 50,000 calls match, only the newest 50,000 are counted, and deleted tasks are left out.
     """
     since = parse_time(request.since, "since") or 0
     until = INTEGER_MAX if request.until is None else parse_time(request.until, "until") or 0

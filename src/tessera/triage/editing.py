@@ -58,7 +58,8 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     given = [name for name in FIELDS if getattr(request, name) is not None] + ["brief"] * (brief is not None)
     if bool(given) == (request.undo is not None):
         raise InvalidRequest(
-            f"specify either undo or the fields to edit ({', '.join(FIELDS)}, brief), not both"
+            f"specify either the fields to edit ({', '.join(FIELDS)}, brief) or a change id in `undo`, "
+            "but not both"
         )
     change_id = request.change_id or new_id(tx, runtime)
     target = None if request.queue is None else tasks.accessible_queue(tx, caller, request.queue)
@@ -114,7 +115,7 @@ def _move_statistics(tx: Transaction, moved: list[Edit]) -> None:
 def _may_edit(caller: Caller, row: TaskRow) -> None:
     grants.require_effect_class(caller, row.effect)
     if row.state not in (READY, WAITING):
-        raise InvalidState(f"the task is {STATES[row.state]}, not ready or waiting")
+        raise InvalidState(f"the task is {STATES[row.state]}: only ready and waiting tasks can be edited")
 
 
 def _edit(

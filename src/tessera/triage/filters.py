@@ -83,7 +83,8 @@ class TaskScan:
     def count(self) -> int:
         """Count the matching tasks with a database index, without scanning.
 
-        First check `self.by_index`, because this ignores conditions that need a scan, such as text search.
+        The count is correct only if `self.by_index` is true. Conditions that need a scan, such as text
+        search, are ignored.
         """
         return int(self._tx.one("count_tasks_of", **self._lanes()).value)
 
@@ -160,10 +161,10 @@ class TaskScan:
         return self._error is None or self._error in (row.last_error or "").casefold()
 
     def _with_cause(self, rows: list[TaskRow], cause: str) -> list[TaskRow]:
-        """Return the dead tasks whose error has the fingerprint `cause`.
+        """Return the dead tasks in `rows` whose error has the fingerprint `cause`.
 
-        An upgrade can change how fingerprints are computed. So that older alerts still find their tasks, a
-        task also matches if an open alert recorded it with this fingerprint.
+        Tasks that an open alert lists under `cause` also match. This keeps alerts working after an upgrade
+        changes how fingerprints are computed.
         """
         dead = [row for row in rows if row.state == DEAD]
         others = {row.serial for row in dead if cause_of(row.last_error) != cause}

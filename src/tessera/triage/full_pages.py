@@ -1,4 +1,4 @@
-"""Fill a page of search results.
+"""Repeat a task search until a page of results is full.
 
 One `find_tasks` call scans a bounded number of tasks, so it may return a short or empty page although more
 tasks match.

@@ -21,10 +21,10 @@ _PARSED_CHARS_MAX: Final = 20_000  # a match beyond these is shown in its JSON t
 
 
 class AskDetails(Struct, frozen=True):
-    """A request for the cost and a matching excerpt of each task in a page of search results.
+    """A request for extra details about search results: each task's cost and a text excerpt.
 
-    `words_by_task` maps each task id to the search words to find in that task. Access is not checked again,
-    so pass only tasks that the caller's own search returned.
+    `words_by_task` maps each task id to the search words that its excerpt should show. Access is not checked
+    again, so pass only tasks that the caller's own search returned.
     """
 
     words_by_task: dict[str, list[str]]
@@ -105,9 +105,9 @@ def _excerpt(texts: list[tuple[str, str | None]], words: list[str]) -> tuple[str
 
 
 def _readable(document: str) -> Iterator[str]:
-    """Yield the texts from which to take a search excerpt of a JSON document, most readable first.
+    """Yield each string value in a JSON document, and then the raw JSON.
 
-    The document's string values come first. The raw JSON comes last, as a fallback.
+    The caller searches these texts in order for an excerpt to display, so the readable ones come first.
     """
     for string in _STRING.finditer(document, 0, _PARSED_CHARS_MAX):
         if not string[2]:

@@ -158,9 +158,10 @@ class FailureGroup(Answer, frozen=True):
 class FailureGroups(Answer, frozen=True):
     """The dead tasks that still need attention, grouped by error, largest group first.
 
-    Tasks that were requeued, or marked as needing no attention, are left out. `looked` is the number of dead
-    tasks scanned. The scan starts at the newest task. `next` is the cursor to continue from, or null at the
-    end.
+    Tasks that were requeued, or marked as needing no attention, are left out.
+
+    Each request examines a limited number of dead tasks, newest first. `looked` is how many it examined.
+    `next` is the cursor to continue from, or null at the end.
     """
 
     failures: list[FailureGroup]
@@ -278,7 +279,7 @@ class Dismissed(Answer, frozen=True):
 class Undone(Answer, frozen=True):
     """The result of undoing a bulk change.
 
-    - After undoing a requeue, `cancelled` lists the replacement tasks that were cancelled.
+    - After undoing a requeue, `cancelled` lists the tasks that the requeue created, now cancelled.
     - After undoing a cancel, `requeued` maps each cancelled task's id to its replacement's id.
     - After undoing a dismissal, `recalled` lists the dead tasks that need attention again.
     - After undoing an edit, `restored` lists the tasks that have their earlier values again.
@@ -359,10 +360,10 @@ class WorkerView(Answer, frozen=True):
 
 
 class Workers(Answer, frozen=True):
-    """A page of workers, sorted by name.
+    """A page of workers, sorted by name, with the tasks that each worker holds.
 
-    `next` is the cursor of the next page, or null at the end. The list is built by scanning leases. If the
-    scan hit its size limit, `whole` is false and some workers or tasks are missing.
+    `next` is the cursor of the next page, or null at the end. `whole` is false if there were too many leases
+    to read, in which case some workers or some of their tasks are missing.
     """
 
     workers: list[WorkerView]
@@ -373,7 +374,7 @@ class Workers(Answer, frozen=True):
 class AskCosts(Model, frozen=True):
     """A request for the costs of model jobs (LLM calls), optionally limited to one queue or one period.
 
-    `since` and `until` refer to the time when a job was registered.
+    `since` and `until` refer to the time when the worker first reported the call.
     """
 
     queue: Name | None = None
@@ -391,14 +392,13 @@ class Cost(Answer, frozen=True):
 
 
 class Costs(Answer, frozen=True):
-    """The costs of LLM calls (model jobs), broken down by queue, worker, model and UTC day.
+    """The costs of LLM calls, broken down by queue, worker, model and UTC day.
 
-    The `days` list starts with the latest day. The other lists start with the highest cost. The `looked`
-    field counts the calls included. If there were too many calls, only the newest are included, and the
-    `whole` field is false.
+    `days` starts with the latest day. The other lists start with the highest cost.
 
-    `tokens` is the total number of tokens used. It covers only tasks that still exist, because token counts
-    are not kept when old tasks are deleted.
+    - `looked` is the number of calls included.
+    - `whole` is false if more than 50,000 calls matched, in which case only the newest are included.
+    - `tokens` is the total number of tokens used. It does not include deleted tasks.
     """
 
     total_usd: float

@@ -60,8 +60,8 @@ def recent_throughput(
 def resolved_dead(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> dict[str, int]:
     """Count each queue's dead tasks that were requeued or marked as needing no attention.
 
-    Only the newest 5,000 dead tasks of each queue, task kind and effect class are checked. Older dead tasks
-    are not counted.
+    Only recent dead tasks are checked: the newest 5,000 for each combination of queue, task kind and allowed
+    side effects.
     """
     rows: list[HandledDead] = tx.all("resolved_dead", limit=FAILURES_SCANNED_MAX)
     lineages = Lineages(tx, (row.serial for row in rows if row.cancel_reason is None))

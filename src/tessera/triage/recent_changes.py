@@ -15,8 +15,10 @@ _EVENTS_READ_MAX: Final = 20_000
 class Snapshot(Struct, frozen=True):
     """The latest event number (`seq`), and the queues that have changed since an earlier snapshot.
 
-    `changed` is the set of queue names, or None if the changes are unknown. Within the set, the entry None
-    stands for an event that belongs to no queue.
+    `changed` is one of:
+
+    - A set of queue names. An event that belongs to no queue adds None to the set.
+    - None, if it is unknown what has changed.
     """
 
     seq: int

@@ -47,8 +47,10 @@ def root_causes(
 ) -> list[RootCause]:
     """Nest each group of failures under the failure that triggered it, and return the top level.
 
-    For example, parents that died because a child died are listed under the child's error. The largest root
-    cause comes first. Access is not checked, so pass only groups that `failures` returned to the same caller.
+    For example, if a task died because its child task died, it is listed under the child's error. The largest
+    root cause comes first.
+
+    Access is not checked, so `groups` must come from the same caller's call to the `failures` operation.
     """
     by_task = {group.last_task_id: group for group in groups[:GROUPS_MAX]}
     rows: list[FailedInput] = tx.all("failed_inputs", task_ids=json_text(list(by_task))) if groups else []

@@ -30,8 +30,8 @@ class DoneInMinute(Row, frozen=True):
 class DeadTask(Row, frozen=True):
     """A dead task.
 
-    `related` is the row number of the task that this one replaced or, failing that, of the task that replaced
-    this one. It is None if neither exists.
+    `related` is the row number of a task that a requeue links to this one: its predecessor if it has one,
+    otherwise its replacement. It is None if there is neither.
     """
 
     serial: int
@@ -44,11 +44,11 @@ class DeadTask(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that may no longer need attention.
+    """A dead task that may no longer need attention, because it was dismissed or involved in a requeue.
 
-    If `cancel_reason` is set, a user has dismissed the task. If not, the task is part of a chain of requeues,
-    and needs attention only if it has no replacement or all were cancelled. `name` is the name of the task's
-    queue.
+    Attributes:
+        name: The name of the task's queue.
+        cancel_reason: Set if a user has dismissed the task.
     """
 
     name: str
@@ -95,10 +95,10 @@ class JobCost(Row, frozen=True):
 
 
 class DailyCost(Row, frozen=True):
-    """The total cost of one day's LLM calls for one queue, worker and model.
+    """One day's total LLM cost of deleted tasks, for one queue, worker and model.
 
-    When old tasks are removed, their costs are kept as these daily totals. `day` counts days since 1970.
-    `worker` is empty if the worker is unknown.
+    These totals are written when old tasks are deleted. `day` counts days since 1970. `worker` is empty if
+    the worker is unknown.
     """
 
     day: int
@@ -131,10 +131,11 @@ class TaskExtras(Row, frozen=True):
 
 
 class FailedInput(Row, frozen=True):
-    """A dead task, with a clue about whether another task's failure killed it.
+    """A dead task, with the error of a child or dependency that may have caused its failure.
 
-    `input_error` is the error message of one of its dead children or dependencies, or None. `links` is
-    nonzero if the task is part of a workflow with other tasks.
+    Attributes:
+        input_error: The error message of one dead child or dependency, or None if there is none.
+        links: Nonzero if the task has a parent, children, dependencies or dependents.
     """
 
     serial: int

@@ -70,8 +70,8 @@ def find_top_level(
 ) -> tuple[FoundTasks, bool]:
     """List the newest tasks, leaving out child tasks.
 
-    Return `(page, children_omitted)`. A child is listed after all if its parent is outside the searched
-    queues. The request may filter only by queue.
+    Return the page of tasks, and True if any children were left out. A child whose parent is outside the
+    searched queues is still listed. The request may filter only by queue.
     """
     scan = TaskScan(tx, caller, request)
     parents: set[int] = set()
@@ -98,8 +98,8 @@ def _page(
 ) -> FoundTasks:
     """Build a page of search results from the first `limit` of `rows`.
 
-    `last` is the task at which the scan stopped, or None if the scan reached the end. The next page continues
-    from `last`, unless some of `rows` did not fit on this page.
+    `last` is the task at which the scan stopped, or None if the scan reached the end. The next page starts
+    after `last`. If `rows` does not fit on one page, the next page starts with the first row left over.
     """
     if len(rows) > limit:
         last = rows[limit - 1]
