@@ -4,7 +4,7 @@
 - `open` returns a `Tessera` store, with the same methods for a file, a database or a running service.
 - `Client` and `AsyncClient` connect to a service over HTTP.
 - `Worker` claims tasks and runs your functions on them.
-- `restore`, `new_epoch`, `migrate_store` and `doctor` maintain a store.
+- `restore`, `new_epoch`, `migrate_store` and `doctor` maintain a store. `new_epoch` invalidates all leases.
 - `tessera.testing` provides a temporary store and a fake clock.
 
 Responses are structs from `tessera.models`. Timestamps are RFC 3339 in UTC, and durations are in seconds.

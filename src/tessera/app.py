@@ -185,8 +185,7 @@ def restore(
 
         if force:
             raise InvalidRequest(
-                "a store on D1 cannot be replaced by a backup; restore into an empty database, without "
-                "`force`"
+                "`force` cannot overwrite a store on D1; restore into an empty database, without `force`"
             )
         return d1.restore(os.fsdecode(file), url, runtime, unsound=unsound, on_progress=tell)
     from tessera.upkeep import backup
@@ -379,10 +378,10 @@ class LocalTransport:
         return self._runtime
 
     def name_owner(self, channel: str) -> None:
-        """Set the name that is recorded as the author when the user answers a task's question.
+        """Set the author name that is recorded with the user's answers to tasks' questions.
 
-        The name is the operating system's user name followed by `channel`, such as "ana (cli)". It is not
-        used if the store was opened with an API key.
+        `channel` is the interface in use, such as "cli". For the OS user ana, the name is then "ana (cli)". A
+        store that was opened with an API key ignores this name.
         """
         try:
             user = pwd.getpwuid(os.getuid()).pw_name
@@ -408,8 +407,8 @@ class LocalTransport:
             )
         if self._keeper is None:
             raise InvalidRequest(
-                "maintenance operations are not available on this store, because it was not opened with "
-                "`tessera.open`"
+                "this store object does not support maintenance operations such as backup; open the store "
+                "with `tessera.open`"
             )
         return self._keeper()
 

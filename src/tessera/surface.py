@@ -24,7 +24,7 @@ Tool = Literal["core", "wide"] | None
 
 
 class Row(Struct, frozen=True, dict=True):
-    """One operation: its function, models and required permissions, and the interfaces that offer it.
+    """One API operation, such as `claim`: its function, models, permissions and HTTP route.
 
     A function is given as a dotted path within this package. A model is given as a name in `tessera.models`.
     Functions and models are imported on first use, so that running one operation does not load the other

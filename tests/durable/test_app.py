@@ -124,7 +124,7 @@ def test_options_and_unique_keys(app: App) -> None:
     assert fetch.enqueue_many([]) == []
     with pytest.raises(InvalidRequest, match="is a fetch task, not index"):
         index.handle(first.task_id).result()
-    with pytest.raises(ValueError, match="cannot share a task_id"):
+    with pytest.raises(ValueError, match="cannot give every task the same `task_id`"):
         fetch.options(task_id="one").enqueue_many([1, 2])
     with pytest.raises(InvalidValue, match="delay: a child task cannot"):
         fetch.options(delay=1).child((1,), {})
@@ -289,7 +289,7 @@ async def with_sync_context(context: SyncTaskContext) -> None: ...
     [
         (generator, {}, "return a list"),
         (variadic, {}, "take a list or a dict"),
-        (method, {}, "is a method"),
+        (method, {}, "is an unbound method"),
         (with_client, {}, "client: ThreadPoolExecutor cannot be stored as JSON. Use plain data"),
         (with_sync_context, {}, "annotate context as tessera.TaskContext"),
         (lambda: None, {}, r"Write @app.task\(name=...\)"),

@@ -116,7 +116,7 @@ def test_fakes_are_checked(app, follow_up):
         ({"fake_steps": {"clasify": Label()}}, "'clasify', but no such step ran.* ran: classify"),
         ({"fake_tasks": {follow_up: 1}}, "'follow_up', but no such task ran"),
         ({"fake_steps": {"classify": {"name": 1}}}, "fake for step 'classify' .* name: expected str"),
-        ({"fake_steps": {"classify": BlockingIOError}}, "BlockingIOError 20 times in a row. .* pause_on"),
+        ({"fake_steps": {"classify": BlockingIOError}}, "BlockingIOError 20 times in a row. .* `pause_on`"),
     ):
         with pytest.raises(AssertionError, match=message):
             run_task(label, **fakes)

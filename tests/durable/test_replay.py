@@ -115,7 +115,7 @@ def test_closures_that_a_replay_could_swap_are_refused(task):
     failed = task.run(flow)
 
     assert failed.state == "dead"
-    assert "Pass what differs as an argument" in failed.last_error
+    assert "Give each step its own name" in failed.last_error
 
 
 def test_the_siblings_of_a_failed_step_finish_and_are_recorded(task):

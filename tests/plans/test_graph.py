@@ -67,7 +67,7 @@ def test_a_parent_ends_after_its_parts(is_group: bool, last: list[str]) -> None:
         ([item("A", "C"), item("B", "C"), item("C", "B")], r"3: .* cycle: 'C' \(plan.md:3\) -> 'B' .* 'C'"),
         ([item("A", "A")], "1: .* cycle"),
         ([item("A"), item("B", "T9")], "2: 'B' depends on 'T9', but no item"),
-        ([item("A"), item("A"), item("B", "A")], "3: .* could be plan.md:1 or plan.md:2"),
+        ([item("A"), item("A"), item("B", "A")], "3: .* ambiguous: .* plan.md:1 and plan.md:2"),
         ([item("A"), item("B", alone=["path:src/*.py"])], r"2: alone\[0\]: "),
         ([item("A", alone=[f"port:{n}" for n in range(33)])], "1: alone: "),
         ([item("A", effect_class="loud")], "1: effect: "),

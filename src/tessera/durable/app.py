@@ -83,8 +83,8 @@ class App:
     ) -> None:
         """Configure an app. The store is opened on first use.
 
-        Missing queues are created. By default, a new queue retries a task within 25 s if its worker is
-        killed. It also lets a task run for an hour without recording a step or reporting progress.
+        Missing queues are created. With the default settings of a new queue, a task is retried within 25 s if
+        its worker is killed. An attempt times out after an hour without a recorded step or progress report.
 
         Args:
             store: An open store, or a path or URL as accepted by `tessera.open`. Defaults to `TESSERA_STORE`,
@@ -92,7 +92,7 @@ class App:
             queue: The default queue for the app's tasks.
             key: The API key with which to open `store`. For a service, it defaults to `TESSERA_KEY`.
             **settings: Settings for all of the app's queues, as for `Tessera.define_queue`, except `paused`.
-                A starting worker applies them. Omitted settings of an existing queue are left unchanged.
+                They are saved when a worker starts. An existing queue keeps any setting that you omit.
 
         Raises:
             TypeError: A setting is unknown.
@@ -155,7 +155,7 @@ class App:
         Arguments and the result are stored as JSON and checked against the type annotations. Use JSON types,
         dataclasses, msgspec structs, Pydantic models, `TypedDict`, `NamedTuple`, enums, dates, `UUID`,
         `Decimal`, `Path`, bytes, and containers and unions of these. A value that would not come back
-        unchanged is rejected. The keys of a dict arrive sorted, and a time zone arrives as a fixed offset.
+        unchanged is rejected. Storing a value sorts its dict keys and turns time zones into fixed offsets.
 
         The task's input (its `brief`) is a JSON object that maps parameter names to arguments. An invalid
         input or result fails the task without a retry.
@@ -163,7 +163,8 @@ class App:
         A parameter that is annotated as `TaskContext` or `SyncTaskContext`, or that is called `context` and
         has no annotation, receives the task's context. Type checkers expect it to come first.
 
-        Limits and schedules declared here are saved to the store, or removed, when a worker next starts.
+        Limits and schedules declared here are saved to the store when a worker starts. If you delete one from
+        the code, the next worker to start removes it from the store.
 
         Args:
             function: The function.
@@ -186,7 +187,8 @@ class App:
                 priority: From -1,000 to 1,000. Higher priorities start first. Default: 0.
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
                 effect_class: The task's allowed side effects, such as "write-repo". Default: "read".
-                rerun_changed: Run steps that differ from the recorded ones, instead of raising `CodeChanged`.
+                rerun_changed: Run steps that differ from an earlier attempt's instead of raising
+                    `CodeChanged`.
 
         Returns:
             The task, or a decorator if no function is given.
@@ -242,8 +244,8 @@ class App:
             )
         if limit.pause_on and resource.endswith("*"):
             raise ValueError(
-                f"{where}: pause_on needs one resource, not a pattern ending in `*`; pass the resource's "
-                "full name to app.limit"
+                f"{where}: a limit with `pause_on` cannot use a resource pattern ending in `*`; pass the "
+                "resource's full name to app.limit"
             )
         if not isinstance(seconds, int | float) or not seconds > 0:
             raise ValueError(f"{where}: pause_seconds must be a positive number")

@@ -19,7 +19,10 @@ class Connection:
 
     def __init__(self, store: Tessera | Where | None, key: str | None) -> None:
         if key is not None and isinstance(store, Tessera):
-            raise ValueError("`key` cannot be used with an open store; pass store.as_key(key) instead")
+            raise ValueError(
+                "`key` applies only when `store` is a path or URL. To use an API key with a store object, "
+                "pass store.as_key(key) as the store"
+            )
         self.given, self.key = store, key
         self._url: str | None = None  # fixed when first opened, because the working directory may change
         self._lock = threading.Lock()

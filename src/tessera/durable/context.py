@@ -118,8 +118,8 @@ class BaseContext:
     ) -> None:
         """Record the cost of an LLM call, so that it appears in `tessera steps` and `tessera costs`.
 
-        Inside a step, the amounts are added to that step. Between steps they are recorded separately. A
-        replay does not count them again.
+        Inside a step, the amounts are added to that step. Outside a step, they get their own entry, named
+        "cost". Running the task function again does not count them twice.
 
         Args:
             usd: The cost in US dollars.
@@ -149,8 +149,8 @@ class BaseContext:
         owner = getattr(function, "__self__", None)
         if hasattr(type(owner), "_enqueuer") and function.__name__.startswith("enqueue"):
             raise Failed(
-                f"step {name!r} cannot call {function.__name__}, which returns a task handle that cannot be "
-                f"recorded; use context.enqueue({getattr(owner, 'name', '')}, ...) instead. "
+                f"step {name!r} cannot call {function.__name__}, because a task handle cannot be saved as a "
+                f"step's result; use context.enqueue({getattr(owner, 'name', '')}, ...) instead. "
                 "Nothing was enqueued",
                 retry=False,
             )
@@ -250,11 +250,12 @@ class TaskContext(BaseContext):
     def step(self, name: str, function: Any, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """Call a function and record its result, or return the result that is already recorded.
 
-        A step that is interrupted before its result is recorded runs again. Use `context.idempotency_key` to
-        make the repeat safe.
+        After a wait, crash or failure, the task function is replayed: it runs again from the top, and
+        finished steps return their recorded results. An interrupted step runs again. Use
+        `context.idempotency_key` to make the repeat safe.
 
-        If the step raises and the task function does not catch the exception, a retry runs the step again. If
-        the task function catches it, replays raise the same exception without running the step.
+        A step whose exception failed the attempt runs again too. If the task function caught the exception,
+        the step does not run again and raises the same exception on every replay.
 
         Args:
             name: The step's name. Names need not be unique.

@@ -20,7 +20,7 @@ class Declaration:
     """A task function and its options.
 
     Attributes:
-        fields: The fields of `Tessera.enqueue` that every call shares.
+        fields: The fixed arguments for `Tessera.enqueue`, such as `queue` and `kind`.
         attempts: The number of failures after which the task is dead, or None to use the queue's
             `max_attempts`.
         limit: The concurrency and rate limits (`at_once`, `per_minute`), or None if neither is set.
@@ -64,8 +64,8 @@ class Declaration:
         unique = given.get("unique", False)
         if not isinstance(unique, bool) and not callable(unique):
             raise TypeError(
-                f"{self._where}: unique takes True, or a function of the task's arguments. For a fixed key, "
-                "use .options(unique_key=...)"
+                f"{self._where}: `unique` must be a bool or a function of the task's arguments. For a fixed "
+                "key, use .options(unique_key=...)"
             )
         if "unique_for" in given and not unique:
             raise ValueError(f"{self._where}: unique_for needs unique=True")

@@ -30,9 +30,9 @@ class Execution:
     """One run of a task function, from its first line until it returns, raises or waits.
 
     Attributes:
-        interruption: The exception that ends this run early, or None. Even if the task function catches it,
-            every later step raises it again, and it decides the attempt's outcome.
-        deferred: Journal entries, such as costs, to be stored with the next step or at the end of the run.
+        interruption: The exception that ends this run early, or None. The task function cannot suppress
+            this exception: every later step raises it again.
+        deferred: Unsaved records, such as costs. They are saved with the next step or when the run ends.
     """
 
     def __init__(self, worker: Context, *, rerun_changed: bool) -> None:
@@ -89,18 +89,19 @@ class Execution:
         return {"key": call.key, "name": call.name, "kind": kind, "detail": detail, **fields}
 
     def next_turn(self) -> dict[str, int]:
-        """Number a step that has just finished, so that a replay can return results in the same order.
+        """Return `{"turn": n}` for a step that has just finished, where n is its place in finishing order.
 
-        Return `{"turn": n}` if the task function runs steps concurrently on the worker's event loop.
-        Otherwise no number is needed, and the dict is empty.
+        A replay uses the turns to finish concurrent async steps in their original order. For other steps,
+        return an empty dict.
         """
         return {"turn": next(self._ranks)} if self._has_branches and self._is_on_loop() else {}
 
     async def take_turn(self, detail: dict[str, Any], request: Awaitable[Any] | None = None) -> None:
-        """Hold back a step's result, so that concurrent steps return in their recorded order.
+        """Wait until a step may return its result, so that replays keep the original order of steps.
 
-        `detail["turn"]` is the step's place in that order. A step without a turn is not held back. `request`
-        is an optional call to the store, which must also finish first.
+        Args:
+            detail: The step's metadata. `detail["turn"]`, if present, is the step's place in that order.
+            request: A store request to await as well, such as the one that saves the step's result.
         """
         if "turn" in detail and self._is_on_loop():
             started = None if request is None else asyncio.ensure_future(request)
@@ -165,8 +166,8 @@ class Execution:
     def working(self) -> Iterator[None]:
         """Context manager that marks a step or store request as in progress.
 
-        While the `with` block runs, the task function is not suspended, even if another part of the function
-        is sleeping or waiting for an answer.
+        A worker normally stops running a task that sleeps or waits for an answer. It delays doing so until
+        the `with` block ends, so that the work in progress is not cut short.
         """
         self.busy += 1
         self._has_branches |= current_branch() is not self.replay.main_branch

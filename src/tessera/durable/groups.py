@@ -1,7 +1,7 @@
 """Group the steps of one framework call, such as a Pydantic AI agent run, so that they replay correctly.
 
-A framework may run its steps in several asyncio tasks. A replay cannot tell whether the inputs of such
-concurrent steps have changed, and it could confuse identical steps from two calls.
+A replay notices changed inputs by comparing steps in order. A framework may run its steps concurrently, in no
+fixed order, so a change would go unnoticed. Identical steps from two framework calls could also be mixed up.
 
 A group therefore starts with a marker step, which records a hash of the call's inputs. The marker's key
 becomes part of the key of every step in the group.
@@ -22,10 +22,10 @@ from tessera.durable.usage import running_step
 
 
 def calling_branch(context: TaskContext) -> object:
-    """Return the current asyncio task or thread, which a replay uses to detect concurrent calls.
+    """Identify the caller by its `asyncio.Task` or thread, so that concurrent calls can be detected.
 
-    Normally the result is the asyncio task. Code that a synchronous task function runs with `asyncio.run` is
-    still sequential while its loop has only one asyncio task, so the thread is returned in that case.
+    Normally, return the current `asyncio.Task`. Inside `asyncio.run` in a synchronous task function, return
+    the thread if nothing else is running on the loop. Such code then counts as sequential.
     """
     if asyncio.get_running_loop() is not context._execution.worker.loop and len(asyncio.all_tasks()) == 1:
         return threading.current_thread()
@@ -33,10 +33,10 @@ def calling_branch(context: TaskContext) -> object:
 
 
 def new_id(context: TaskContext, name: str) -> str:
-    """Generate an id that stays the same when the task function is replayed.
+    """Generate an id, such as for an agent run, that is the same on every replay of the task function.
 
-    The id depends on the order of calls, so it is stable only in sequential code. It also depends on the
-    task's id, which changes if the task is requeued.
+    Call this only from sequential code, because the id depends on the order of calls. A requeued task gets
+    different ids.
     """
     outer = running_step.get()
     key = context._execution.replay.unique_key("id", name, outer and outer.key, group_key.get())
@@ -45,13 +45,14 @@ def new_id(context: TaskContext, name: str) -> str:
 
 @asynccontextmanager
 async def group(context: TaskContext, name: str, inputs: object, branch: object) -> AsyncIterator[bool]:
-    """Context manager that makes the steps in the `with` block a group, identified by `name` and `inputs`.
+    """Context manager that keeps the steps of one framework call apart from those of other calls.
 
-    A replay never gives a step in one group the recorded result of a step in another group. `branch` is the
-    calling asyncio task or thread.
+    `name` and `inputs` identify the call, and go into the key of every step in the `with` block. `branch` is
+    the caller's asyncio task or thread.
 
     Yields:
-        True if the task function entered the block directly, and not from concurrent code.
+        True if the caller is the task function's own sequential code. False if the caller is inside a
+        step, another group or concurrent code.
 
     Raises:
         CodeChanged: An earlier attempt had different inputs at this point of the task function.

@@ -30,8 +30,8 @@ class TaskHandler:
     ) -> None:
         """Create a handler for the declared `task`.
 
-        `attempts` is the task's own limit on attempts, by queue name. The handler enforces this limit. A
-        queue is left out if its `max_attempts` is already low enough.
+        `attempts` maps a queue's name to the number of attempts that `task` gets in that queue. In any other
+        queue, the queue's `max_attempts` applies.
         """
         self._task, self._limits, self._attempts, self._runtime = task, limits, attempts, runtime
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
@@ -59,11 +59,10 @@ class TaskHandler:
     def _prepare(self, lease: models.Lease) -> Any:
         """Check that this attempt may run, and return the task function with its arguments bound.
 
-        Raise `Failed` if the task's input is invalid, or if the task has no retries left. The latter can
-        happen after a worker crash, because the store then retries the task without knowing its `retries`
-        option.
+        Raise `Failed` if the task's input is invalid or the task has no retries left.
         """
-        if self._is_exhausted(lease, lease.failures):  # the store retries after a crash, as the queue allows
+        # After a crash, the store retries up to the queue's `max_attempts`, which can exceed `retries`.
+        if self._is_exhausted(lease, lease.failures):
             raise Failed(
                 f"no retries are left: attempt {lease.attempts - 1} ended without a result, probably because "
                 "its worker was killed or its lease expired",

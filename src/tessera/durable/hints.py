@@ -1,7 +1,7 @@
 """Type hint helpers: evaluate annotations, and describe a value's type as JSON.
 
-If a step's function has no return annotation, the description is stored with the result, so that a replay can
-restore the result's type.
+A step's result is stored as JSON, which loses its type. If the step's function has no return annotation, a
+description of the type is stored too, so that a replay can restore the type.
 """
 
 from __future__ import annotations
@@ -219,7 +219,7 @@ def _find_class(description: str) -> type:
 
 
 def _modules_called(name: str) -> Iterable[ModuleType]:
-    """Yield the imported modules that may be the module recorded as `name`.
+    """Yield the imported modules that match the module name `name`, allowing for scripts.
 
     A module that is run as a script loses its package prefix. So the name `jobs` also finds the module
     `myapp.jobs`, and the name `myapp.jobs` also finds the running script `jobs.py`.

@@ -1,7 +1,7 @@
-"""Log notices that explain why an app's tasks are not running.
+"""Explain in the log why an app's tasks are not running.
 
-A task may be waiting for an answer to a question, or may still be leased to a worker that was killed. A
-question's text usually quotes task input or output, so it is never logged.
+A task may be waiting for an answer to a question, or may still be leased to a worker that was killed. Logs
+must not contain task input or output. Questions often quote both, so their text is never logged.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ REMEMBERED_MAX: Final = 1_000
 
 
 class Notices:
-    """Builds an app's log messages about tasks that wait for an answer or for a lease to expire.
+    """Logs which of an app's tasks need an answer or are still leased to another worker.
 
     Safe to use from several threads. If reading from the store fails, the message is skipped.
     """
@@ -122,10 +122,7 @@ class NoticeLog(Log):
         self._first_lines = notices.at_start(queues)
 
     def started(self, line: str) -> None:
-        """Log the worker's startup `line`, then explain why any tasks cannot run yet.
-
-        Such tasks are waiting for an answer, or are still leased to another worker.
-        """
+        """Log the worker's startup `line`, then the tasks that need an answer or are leased elsewhere."""
         for each in (line, *self._first_lines):
             announce(each)
 

@@ -127,8 +127,8 @@ class Parameters:
             return shape_of(hint, self._namespace)
         except InvalidValue as error:
             raise TypeError(
-                f"task {self._name}: {error.inside(name)}. Use plain data, a dataclass or a model. If this "
-                "is a client or connection, create it inside the task or at module level instead"
+                f"task {self._name}: {error.inside(name)}. Use plain data, a dataclass or a Pydantic model. "
+                "Create clients and connections inside the task or at module level"
             ) from None
 
     def _check_kind(self) -> None:
@@ -144,7 +144,7 @@ class Parameters:
                 )
             if index == 0 and each.name in ("self", "cls"):
                 raise TypeError(
-                    f"task {self._name} is a method with no instance; use a plain function, or create an "
+                    f"task {self._name} is an unbound method; use a plain function, or create an "
                     "instance and call app.task(instance.method)"
                 )
 
@@ -159,8 +159,8 @@ class Parameters:
             if match and bool(match[1]) is self.is_async:
                 kind, expected = ("async", "") if self.is_async else ("synchronous", "Sync")
                 raise TypeError(
-                    f"task {self._name} has the wrong context type for its {kind} function; annotate {name} "
-                    f"as tessera.{expected}TaskContext"
+                    f"task {self._name} has the wrong context type, because its function is {kind}; "
+                    f"annotate {name} as tessera.{expected}TaskContext"
                 )
             if match or (name == "context" and annotation in (Parameter.empty, Any)):
                 found.append(name)

@@ -47,8 +47,10 @@ def digest(*parts: object) -> str:
 class Call(Struct, frozen=True):
     """One call that a task function makes to its context, such as a step or a sleep.
 
-    `branch` is the `asyncio.Task` or thread that made the call. `position` numbers the calls that the
-    function makes one after another (1, 2, ...). It is None for a concurrent or nested call.
+    Attributes:
+        position: The call's place (1, 2, ...) among the function's sequential calls. None for a call from
+            concurrent code or from inside a step.
+        branch: The `asyncio.Task` or thread that made the call.
     """
 
     key: str
@@ -58,7 +60,7 @@ class Call(Struct, frozen=True):
 
 
 class Replay:
-    """Matches the steps and waits of one run of a task function with the recorded ones.
+    """Matches a task function's calls, such as steps and sleeps, to those that earlier runs recorded.
 
     Safe to use from several threads.
     """
@@ -94,10 +96,10 @@ class Replay:
         nested: bool = False,
         branch: object = None,
     ) -> Call:
-        """Assign a step or sleep the key under which its result is recorded, and return it as a `Call`.
+        """Return a `Call` with the key under which the result of a step or a sleep is recorded.
 
         Args:
-            name: The name of the step or wait.
+            name: The name of the step or sleep.
             *inputs: Other strings that go into the key, such as a hash of the arguments.
             opaque: Inputs that cannot be hashed, such as a closure.
             nested: True if the call is made inside a step.
@@ -114,10 +116,10 @@ class Replay:
             first_branch, first_opaque = self._first_callers.setdefault(key[:32], (branch, opaque))
             if first_branch is not branch and not all(map(_is_same, opaque, first_opaque)):
                 raise Failed(
-                    f"concurrent branches both run a step named {name!r} with the same arguments, so a "
-                    "replay could swap their results. They differ in a closure, `self` or an argument that "
-                    "is not plain data, such as a client. Pass what differs as an argument of the step, as "
-                    "plain data, or give each step its own name.",
+                    f"two concurrent steps named {name!r} cannot be told apart, so a replay could swap "
+                    "their results. Only plain-data arguments identify a step; closures, `self` and objects "
+                    "such as clients do not. Give each step its own name or a distinct argument, such as an "
+                    "id.",
                     retry=False,
                 )
             # Only steps on the worker's event loop are replayed in the order in which they finished. After
@@ -149,10 +151,10 @@ class Replay:
         return False
 
     def allow_changes(self) -> None:
-        """Stop raising `CodeChanged` for the rest of this run.
+        """Let the rest of this run differ from the recorded steps without raising `CodeChanged`.
 
-        Use this when the task function may legitimately take a new path. For example, a step may succeed now
-        although it failed in an earlier attempt.
+        Unchanged code can take a new path, for example when a step that failed in an earlier attempt now
+        succeeds.
         """
         self._checks_changes = False
 

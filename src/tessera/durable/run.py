@@ -65,9 +65,9 @@ async def run_async(
 
 
 async def _until_blocked(main: asyncio.Task[Any], execution: Execution, waits: Waits) -> list[Pending]:
-    """Block until the task function ends or is blocked only by sleeps, approvals or child tasks.
+    """Wait until the task function ends or has nothing to do but wait.
 
-    Return what the function is waiting for, or an empty list if it has ended.
+    Return the sleeps, approvals and child tasks that it is waiting for, or an empty list if it has ended.
     """
     assert execution.when_idle is not None
     while not main.done():
@@ -87,8 +87,8 @@ def run_sync(
 ) -> Any:
     """Run a synchronous task function and return its result.
 
-    If the function has to wait, return the instruction for the worker instead: `Split` (wait for child
-    tasks), `Park` (wait for input) or `Release` (sleep).
+    If the function has to wait, return `Split` (wait for child tasks), `Park` (wait for input) or `Release`
+    (sleep) instead. The worker then suspends the task.
     """
     execution = Execution(worker, rerun_changed=rerun_changed)
     waits = Waits(execution)
@@ -111,10 +111,10 @@ def run_sync(
 async def _finish(
     execution: Execution, waits: Waits, pending: list[Pending], result: Any, error: BaseException | None
 ) -> tuple[Any, BaseException | None]:
-    """Write the run's remaining journal entries, and return its final `(result, exception)`.
+    """Save the run's unsaved step records, and return its final `(result, exception)`.
 
-    If `pending` is not empty, the task function stopped to wait for a sleep, an answer or child tasks. The
-    returned result is then the instruction that tells the worker to suspend the task.
+    `pending` lists the sleeps, approvals and child tasks that the function is waiting for. If there are any,
+    the result is a `Split`, `Park` or `Release`, which makes the worker suspend the task.
     """
     if execution.interruption is not None and not isinstance(execution.interruption, Suspended):
         error = execution.interruption

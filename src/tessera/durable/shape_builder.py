@@ -247,10 +247,10 @@ def _scalar(hint: Any) -> Shape:
 
 
 def _without_field_settings(note: Any) -> list[Any]:
-    """Strip the alias from a Pydantic `Field` in an `Annotated` type, and return what to use instead.
+    """Return `[note]`, or only its constraints if `note` is a Pydantic `Field` with an alias.
 
-    Pydantic allows an alias only inside a model. For a `Field` with an alias, the result is the list of its
-    constraints. For any other `note`, the result is `[note]`.
+    `note` is one metadata item of an `Annotated` type. The alias is dropped because Pydantic allows aliases
+    only inside a model.
     """
     has_alias = any(getattr(note, name, None) for name in ("validation_alias", "serialization_alias"))
     return note.metadata if has_alias else [note]

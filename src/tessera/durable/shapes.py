@@ -1,8 +1,8 @@
 """Shapes: objects that validate JSON, convert it to a Python type, and give the type's JSON Schema.
 
-msgspec and Pydantic each convert most types, but neither accepts the other's classes inside its own, and
-msgspec supports no union of dataclasses. Containers, unions and records are therefore traversed here.
-Scalars are left to msgspec, and anything that belongs to Pydantic is left to Pydantic.
+Neither msgspec nor Pydantic can convert every type. For example, msgspec rejects a union of dataclasses, or a
+struct that contains a Pydantic model. So this module walks containers, unions and classes with fields itself.
+It leaves scalars to msgspec and Pydantic's types to Pydantic.
 """
 
 from __future__ import annotations
@@ -57,9 +57,9 @@ class Scalar(Shape):
 
 
 class Converted(Shape):
-    """A type that is built from a simpler one, as a `Path` is built from a string.
+    """The shape of a type that is built from a simpler value, as a `Path` is built from a string.
 
-    `inner` validates the JSON, and `build` converts the result.
+    `inner` is the simpler value's shape, and `build` converts that value to the final type.
     """
 
     def __init__(self, inner: Shape, build: Callable[[Any], Any], extra: Schema | None = None) -> None:

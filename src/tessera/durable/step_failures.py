@@ -1,11 +1,9 @@
-"""Decide whether a replay runs a failed step again, or only raises its recorded exception.
+"""Decide whether a failed step runs again when its task function is replayed (run again from the top).
 
-If the task function did not catch the step's exception, the retry must run the step again. If the function
-caught the exception and continued, for example with another model, every replay must raise the same exception
-so that it takes the same path.
-
-Caught exceptions are therefore saved with the task's recorded steps. If the function later re-raises a saved
-exception, that exception is marked as "withdrawn", and the retry runs the step again.
+- If the step's exception failed the attempt, the step runs again.
+- If the task function caught the exception and continued, the exception is saved. Every replay raises it
+  without running the step, so that the function takes the same path.
+- If a saved exception later fails the attempt after all, it is marked as "withdrawn" and the step runs again.
 """
 
 from __future__ import annotations
@@ -34,8 +32,8 @@ _MAIN_MODULES: Final = frozenset({"__main__", "__mp_main__"})  # a script also h
 class Failure:
     """An exception that a step raised in this run of the task function.
 
-    `entry` is the exception in the form that is saved to the store. `StepFailures` sets it to None on handing
-    it out, so that it is saved only once.
+    `entry` is the exception as a record to write to the store. It becomes None once it is taken for writing,
+    so that it is written only once.
     """
 
     key: str
@@ -61,11 +59,11 @@ class StepFailures:
             self._unhandled.append(failure)
 
     def before(self, call: Call) -> list[Failure]:
-        """Return the step exceptions that the task function has evidently caught, since it reached `call`.
+        """Return the step exceptions that the task function must have caught in order to reach `call`.
 
-        `call` is the step or sleep that is about to start. An exception in another asyncio task or thread may
-        not have been caught yet. So a `call` from concurrent code counts only its own branch's exceptions and
-        any that are being handled in an `except` block.
+        If `call` comes from concurrent code, exceptions raised in other asyncio tasks or threads are left
+        out, because they may still be uncaught. An exception that the caller is handling right now always
+        counts.
         """
         with self._lock:
             if call.position is not None or not self._unhandled:
@@ -77,9 +75,9 @@ class StepFailures:
             ]
 
     def handled(self, failures: list[Failure]) -> list[Entry]:
-        """Mark `failures` as caught by the task function.
+        """Mark `failures` as caught by the task function, and return the records to write for them.
 
-        Return the unsaved ones as step records, which the caller must write to the store.
+        A failure's record is returned only once.
         """
         if not failures:
             return []
@@ -94,11 +92,10 @@ class StepFailures:
             return _take_entries(failures)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the step records that make the next attempt run the failed steps again.
+        """Return the records to save when `error` fails the attempt, so that the failed steps run again.
 
-        Call this when `error` fails the attempt. The records mark each step exception that caused `error`, or
-        was never caught, as "withdrawn" (not to be replayed). They also include any step exceptions that are
-        not yet saved.
+        A step runs again if its exception caused `error` or was never caught. Any unsaved step exceptions are
+        returned too.
         """
         causes = {id(cause) for cause in _chain(error)}
         with self._lock:
@@ -125,10 +122,9 @@ def _chain(error: BaseException) -> Iterator[BaseException]:
 
 
 def standing_failures(recorded: Mapping[str, models.Step]) -> dict[str, str]:
-    """Find the failed steps whose recorded exception a replay must raise again.
+    """Find the failed steps that a replay must fail again instead of running them.
 
-    A step's exception is stored in `recorded` as a separate record. Return `{step's key: exception record's
-    key}`. Failed steps that are marked to run again are left out.
+    Return a map from each step's key to the key of its saved exception in `recorded`.
     """
     failed = (key for key, entry in recorded.items() if entry.error is not None)
     return {key.partition(FAILED)[0]: key for key in failed if key + _WITHDRAWN not in recorded}
@@ -169,7 +165,7 @@ def _is_simple(value: object) -> bool:
 def rebuild_error(description: Mapping[str, Any]) -> BaseException:
     """Create an exception of the recorded class, or of its closest base class that exists in this process.
 
-    Nothing is imported and no `__init__` runs, because the description comes from the store.
+    `description` is stored data and cannot be trusted, so no module is imported and no `__init__` runs.
     """
     known, text = list(_subclasses(Exception)), description["text"]
     for module, name in description["classes"]:

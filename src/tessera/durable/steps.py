@@ -34,8 +34,8 @@ CANCEL_MARGIN_SECONDS: Final = 1.0
 class Step:
     """One call of `context.step`.
 
-    Identical steps are told apart by the order in which they are created. Create the `Step` as soon as the
-    call is made, without awaiting first, so that the order is the same on every replay.
+    Identical steps are told apart by the order in which their `Step` objects are created. So `context.step`
+    must create the object immediately: an `await` before that could change the order on a replay.
     """
 
     def __init__(
@@ -132,11 +132,10 @@ class Step:
         return self._function if test is None else test.step_function(self._call.name, self._function)
 
     async def _expect_cancellation(self, entry: models.Step) -> None:
-        """Replay a step that was cancelled last time, by sleeping until it is cancelled again.
+        """Replay a step that was cancelled last time, by sleeping so that the same timeout can fire again.
 
-        Usually a timeout in the task function cancelled the step. That timeout fired during the earlier run,
-        so sleeping for as long as that run took, plus a margin, lets it fire again. If nothing cancels the
-        sleep, the caller runs the step normally.
+        The sleep lasts a little longer than the earlier run did. If nothing cancels the sleep, the caller
+        runs the step normally.
         """
         try:
             await asyncio.sleep(entry.detail["run_seconds"] + CANCEL_MARGIN_SECONDS)
@@ -213,9 +212,9 @@ class Step:
                 self._note_failure(error, step.usage.fields)
                 if type(value).__module__ == "tessera.durable.handle":  # which imports this module
                     raise Failed(
-                        f"step {step.name!r} returned a task handle, which cannot be recorded; use "
-                        "context.enqueue(task, ...) instead. The step has already enqueued "
-                        f"{value.task_id}; a retry would add another",
+                        f"step {step.name!r} returned a task handle, which cannot be saved as a result. "
+                        "Instead of enqueuing in a step, use context.enqueue(task, ...). The step has "
+                        f"already enqueued {value.task_id}; cancel it before you retry, to avoid a duplicate",
                         retry=False,
                     ) from None
                 raise Failed(

@@ -1,7 +1,7 @@
-"""Bring a store's queues, limits and schedules in line with what an app declares.
+"""Update a store's queues, limits and schedules to match what an app declares in code.
 
-A setting that the code does not declare belongs to the operator and is never changed. If the API key does not
-allow a change, the user is shown the command that an administrator must run.
+Settings that the code does not declare are left as they are. If the API key does not allow a change, the user
+is shown the command that an administrator must run.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class StoreSetup:
         tasks: Collection[Declaration],
         limits: Iterable[Limit],
     ) -> None:
-        """Prepare to bring the store in line with an app's declarations. Nothing is written until `apply`.
+        """Prepare to save an app's queues, limits and schedules. Nothing is written until `apply`.
 
         `owner` identifies the app. `settings` are the queue settings for all of the app's queues.
         """
@@ -73,7 +73,8 @@ class StoreSetup:
     def create_queue(self, name: str) -> None:
         """Create a queue if it does not exist.
 
-        If the API key lacks permission, raise `NotFound` with the command that an admin can run.
+        If the queue is missing and the API key may not create it, raise `NotFound`. The message shows the
+        command with which an admin can create the queue.
         """
         if name not in self._queues:
             self._define_queue(name, is_needed=True)
@@ -83,9 +84,11 @@ class StoreSetup:
     def apply(self, queues: Collection[str], served: Collection[str]) -> None:
         """Create or update the app's `queues`, limits and schedules in the store.
 
-        `served` names the queues that the worker will claim from. If the worker needs something that is
-        missing and the API key lacks permission to create it, raise `NotFound`. An outdated setting that the
-        key cannot update only causes a warning.
+        `served` names the queues from which this process will run tasks.
+
+        Raises:
+            NotFound: A queue, limit or schedule that `served` needs is missing, and the API key may not
+                create it. A setting that is merely outdated causes only a warning.
         """
         names = [*dict.fromkeys([*served, *queues])]
         recorded = targets.read_record(self._store)
@@ -112,9 +115,9 @@ class StoreSetup:
             log.warning("%s", _advice("the store's settings differ from the app's", self._different))
 
     def attempts(self, task: Declaration) -> dict[str, int]:
-        """Return the attempt limit for `task`, by queue name, where the worker must enforce it.
+        """Return how many attempts `task` gets in each queue whose `max_attempts` would allow it more.
 
-        A queue is included only if its `max_attempts` is higher than the task's limit.
+        The store enforces only `max_attempts`, so the worker has to enforce these lower limits.
         """
         attempts = {name: task.attempts or usual for name, usual in self._usual_attempts.items()}
         return {
@@ -126,9 +129,8 @@ class StoreSetup:
     def _cover_retries(self, name: str, recorded: list[Declared]) -> tuple[int, list[Declared]]:
         """Compute a `max_attempts` for the queue `name` that is high enough for every task's `retries`.
 
-        Return `(max_attempts, records to store)`. If the app's tasks need more attempts than the queue
-        normally allows, a record remembers the normal value. Tasks without `retries` keep that value, and the
-        queue returns to it when the higher one is no longer needed.
+        Return `(max_attempts, entries to save)`. If the app needs more attempts than the queue originally
+        allowed, the entry notes the original value so that it can be restored later.
         """
         target, current = Target(RETRIES, name, name), self._queues.get(name, DEFAULTS).max_attempts
         entries = [entry for entry in recorded if entry.target == target]

@@ -1,8 +1,8 @@
 """Read, define and remove "targets": the limits and schedules that an app declares in code.
 
-When a declaration is deleted from the code, its limit or schedule must be removed from the store. Limits and
-schedules that an operator created by hand must stay. To tell the two apart, a record in the store lists what
-each app has declared.
+When a declaration is deleted from the code, its limit or schedule must be removed from the store. Anything
+that an operator created by hand must stay. So the store keeps a list of what each app has declared, and only
+listed targets are removed.
 """
 
 from __future__ import annotations
@@ -27,10 +27,14 @@ Settings = dict[str, Any]
 
 
 class Target(NamedTuple):
-    """Identifies a store setting that an app can declare, such as a limit or a schedule.
+    """Identifies a limit, schedule or retry setting that an app declares in code.
 
-    `form` is "limit" (on one task function in one queue), "shared limit" (on a resource, across all queues),
-    "schedule" or "retries" (a queue's `max_attempts`). `queue` is empty for a shared limit.
+    `form` is one of:
+
+    - "limit": a limit on one task function in one queue.
+    - "shared limit": a limit on a resource in all queues. `queue` is empty.
+    - "schedule": a recurring task.
+    - "retries": a queue's `max_attempts`.
     """
 
     form: str
@@ -54,8 +58,11 @@ class Declared(msgspec.Struct, frozen=True):
 def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dict[Target, Settings]:
     """Read the current settings of limits and schedules from the store.
 
-    This covers the limits in `queues`, the shared limits on `resources`, and every schedule that the API key
-    can see.
+    Every schedule that the API key can see is included.
+
+    Args:
+        queues: The queues whose per-function limits to read.
+        resources: The resources, such as "provider:openai", whose shared limits to read.
     """
     found = {
         Target(SCHEDULE, each.name, _task(each)["queue"]): {
@@ -81,9 +88,10 @@ def are_same(first: Settings | None, second: Settings) -> bool:
 
 
 def is_named_like_declared(target: Target, settings: Settings, queues: Collection[str]) -> bool:
-    """Return True if `target` is a schedule named like those that `@app.task` creates.
+    """Return True if `target` is a schedule whose name suggests that `@app.task` created it.
 
-    Such a schedule is named "QUEUE.KIND", where QUEUE is one of `queues`.
+    For example, a task `report` in the queue `mail` gets the schedule "mail.report". Only schedules in
+    `queues` count.
     """
     is_candidate = target.form == SCHEDULE and target.queue in queues
     return is_candidate and target.name == f"{target.queue}.{settings['task']['kind']}"
@@ -142,7 +150,7 @@ def command(words: str, *arguments: str, **options: Any) -> str:
 def read_record(store: Tessera) -> list[Declared] | None:
     """Read the stored list of the limits and schedules that all apps have declared.
 
-    Return None if the API key lacks the `store` scope.
+    Return None if the API key has no permission to read records.
     """
     try:
         return _versioned_record(store)[0]
@@ -153,7 +161,8 @@ def read_record(store: Tessera) -> list[Declared] | None:
 def write_record(store: Tessera, replaces: Callable[[Declared], bool], entries: list[Declared]) -> None:
     """Update the stored list of the limits and schedules that apps have declared.
 
-    Existing entries for which `replaces` returns True are dropped, and `entries` are added.
+    The list shows what to remove from the store when a declaration is deleted from the code. Existing entries
+    for which `replaces` returns True are dropped, and `entries` are added.
     """
     while True:
         before, version = _versioned_record(store)

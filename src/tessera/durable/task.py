@@ -98,12 +98,12 @@ class Task(Generic[P, R]):
 
         Args:
             **given: Any of the following. Durations are seconds or a `timedelta`.
-                task_id: Your own id. Enqueuing the same call again returns the existing task.
+                task_id: Your own id. Reusing it with the same arguments returns the existing task.
                 title: A label for task lists. Derived from the arguments by default.
                 delay: How long to wait before the task can start, up to 30 days.
                 unique_key: Skip the enqueue while an unfinished task of this function has the same key.
                 depends_on: The ids of up to 100 tasks that must end first.
-                queue: Another queue for the task.
+                queue: The queue to use instead of the declared one.
                 priority: From -1,000 to 1,000. Higher priorities start first.
                 uses: The limits or resources that the task uses, instead of the declared ones.
                 alone: Resources on which the task holds an exclusive lock while it runs.
@@ -127,8 +127,8 @@ class Task(Generic[P, R]):
         options.check_request(models.TaskSpec, where, brief={}, **task._fields)
         if declared.limit and task._fields["queue"] != declared.queue:
             raise ValueError(
-                f"{where}: `queue` cannot be changed, because the task's limits (`at_once`, `per_minute`) "
-                f"are enforced only in queue {declared.queue}. For a limit across queues, use app.limit"
+                f"{where}: .options(queue=...) would bypass the task's `at_once` or `per_minute` limit, "
+                f"which applies only in queue {declared.queue}. For a limit across queues, use app.limit"
             )
         return task
 
@@ -182,7 +182,7 @@ class Task(Generic[P, R]):
 
         Raises:
             InvalidValue: An item does not match the annotation. No task is added.
-            ValueError: The options have a `task_id` or `unique_key`, which the tasks cannot share.
+            ValueError: `.options()` set a `task_id` or `unique_key`, which several tasks cannot share.
         """
         return cast("Task[..., Result]", self)._send_many(items)
 
@@ -216,16 +216,19 @@ class Task(Generic[P, R]):
     def child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         """Build the fields of a child task that calls this function, for `context.call` and `map`.
 
+        Child tasks cannot be delayed, deduplicated, given a deadline or given dependencies. Such options are
+        ignored on `@app.task`, and are an error in `Task.options`.
+
         Args:
             args: The function's arguments, without the context.
             kwargs: Its keyword arguments.
 
         Returns:
-            The child's fields. The `unique` and `cancel_after` options of `@app.task` are ignored.
+            The child's fields.
 
         Raises:
-            InvalidValue: The arguments are not valid, or the task has one of these unsupported options from
-                `Task.options`: `delay`, `cancel_after`, `unique_key`, `unique_for` or `depends_on`.
+            InvalidValue: The arguments are not valid, or `Task.options` set `delay`, `cancel_after`,
+                `unique_key`, `unique_for` or `depends_on`.
         """
         if unsupported := [name for name in _NOT_FOR_CHILDREN if name in self._options]:
             raise InvalidValue("a child task cannot have this option").inside(unsupported[0])
@@ -253,9 +256,8 @@ class Task(Generic[P, R]):
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
         """Return a `title` field that gives the sizes of list arguments, such as "index (docs: 120)".
 
-        Otherwise the store would pick some text from the task's input as the title, which could be just one
-        item of a list. Return an empty dict if no argument is a list, or if a string argument can serve as
-        the title.
+        Return an empty dict, so that the store picks the title, if no argument is a list or any argument is a
+        string.
         """
         sizes = [f"{name}: {len(value):,}" for name, value in brief.items() if isinstance(value, list)]
         if not sizes or any(isinstance(value, str) for value in brief.values()):
@@ -265,8 +267,8 @@ class Task(Generic[P, R]):
     def _enqueuer(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[str]:
         """Validate the arguments, and return a step function that enqueues the task.
 
-        The new task's id defaults to one derived from the step's idempotency key, so running the step again
-        creates no duplicate.
+        Running the returned function again creates no duplicate: unless a `task_id` was given, the id comes
+        from the running step's idempotency key.
         """
         spec = self._spec_of_call(args, kwargs)
 
@@ -315,8 +317,8 @@ class Task(Generic[P, R]):
     def _send_many(self, items: Iterable[Any]) -> list[Handle[R]]:
         if shared := self._options.keys() & {"task_id", "unique_key"}:
             raise ValueError(
-                f"task {self.name}: several tasks cannot share a {min(shared)}; use enqueue once per task, "
-                "each with its own value"
+                f"task {self.name}: enqueue_many cannot give every task the same `{min(shared)}`; call "
+                "enqueue once per task, each with its own value"
             )
         specs: list[dict[str, Any]] = []
         for item in items:

@@ -37,8 +37,9 @@ class Turns:
     async def wait(self, turn: Turn, request: asyncio.Future[Any] | None = None) -> None:
         """Wait until the calling step may return its result, so that replays keep the original order.
 
-        `turn` is the step's place in that order, lowest first. `request` is an optional call to the store,
-        which must also finish first. If it fails, raise its exception.
+        Args:
+            turn: The step's place in that order, lowest first.
+            request: A store request to wait for as well. If the request fails, its exception is raised.
         """
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         heapq.heappush(self._waiting, (turn, next(self._arrivals), released, request))

@@ -76,14 +76,14 @@ def decode(data: Any, shape: Shape) -> Any:
     try:
         return shape.decode(data)
     except RecursionError:
-        raise InvalidValue("nested too deeply") from None
+        raise InvalidValue("the data is nested too deeply for Python's recursion limit") from None
 
 
 def round_trip(value: object, shape: Shape) -> tuple[Any, Any]:
-    """Return a value as plain JSON, and the copy that this JSON decodes to.
+    """Encode `value` as plain JSON and decode it again. Return `(JSON data, decoded copy)`.
 
     Raises:
-        InvalidValue: The value does not match the shape, or the copy differs from it.
+        InvalidValue: `value` does not have the type that `shape` describes, or the copy differs from `value`.
     """
     data = plain_json(value)
     try:
@@ -96,10 +96,10 @@ def round_trip(value: object, shape: Shape) -> tuple[Any, Any]:
 
 
 def schema_of(hint: Any) -> dict[str, Any]:
-    """Return the JSON Schema with which the store checks a person's answer to an approval.
+    """Return a JSON Schema for the type `hint`, for validating a person's answer to an approval.
 
-    `hint` is the answer's type. References are inlined. Unknown fields are rejected unless the type allows
-    them, which catches misspelled names.
+    The schema has no `$ref`. It rejects unknown fields unless the type allows them, which catches misspelled
+    names.
 
     The schema omits what the store cannot check, such as the inner levels of a recursive type. Validate the
     answer with `from_json` as well.
@@ -143,7 +143,7 @@ def _shape(hint: Any) -> Shape:
     try:
         return shape_of(hint)
     except NameError as error:
-        raise InvalidValue(f"an annotation cannot be evaluated: {error}") from None
+        raise InvalidValue(f"the type annotation uses an undefined name: {error}") from None
 
 
 def _has_variables(hint: Any) -> bool:
@@ -155,7 +155,7 @@ def _faithful_copy(value: object, data: Any, shape: Shape) -> Any:
     try:
         _compare(value, copy)
     except RecursionError:
-        raise InvalidValue("nested too deeply") from None
+        raise InvalidValue("the data is nested too deeply for Python's recursion limit") from None
     return copy
 
 
@@ -166,15 +166,15 @@ def _compare(value: Any, copy: Any) -> None:
     if _family(value) is not _family(copy):
         raise InvalidValue(
             f"{type(value).__name__} would come back as {type(copy).__name__} after being stored as JSON. "
-            "Annotate it with its exact type. In a union of similar classes, give each class a Literal "
-            "field with its own value"
+            "Use the exact class in the type annotation. If the annotation is a union, add a Literal field "
+            "that tells its classes apart"
         )
     if (members := _members(value)) is None:
         # Equal times can have different offsets, and NaN is a decimal that does not equal itself.
         if not _equals(value, copy) and repr(value) != repr(copy):
             raise InvalidValue(
-                "would come back changed after being stored as JSON. Check its type, validators "
-                "and serializers"
+                "the value would come back changed after being stored as JSON. Check its type annotation, "
+                "and any validators or serializers that modify it"
             )
         return
     copied = _members(copy) or {}
@@ -182,8 +182,8 @@ def _compare(value: Any, copy: Any) -> None:
         try:
             if step not in copied or step not in members:
                 raise InvalidValue(
-                    "would be lost or renamed when stored as JSON. If it is an attribute, declare it in "
-                    "its class. If it is a dict key, annotate the key type, as in dict[int, str]"
+                    "this attribute or dict key would be lost or renamed when stored as JSON. Declare "
+                    "attributes in their class, and annotate key types, as in dict[int, str]"
                 )
             _compare(members[step], copied[step])
         except InvalidValue as error:
@@ -200,7 +200,7 @@ def _equals(value: Any, copy: Any) -> bool:
 
 
 def _family(value: object) -> type:
-    """Return a value's class, mapping interchangeable classes to one, such as `tuple` to `list`.
+    """Return the class of `value`, treating interchangeable classes alike. A tuple gives `list`.
 
     A value and its copy from a JSON round trip must give the same class.
     """
@@ -232,8 +232,8 @@ def _members(value: Any) -> Mapping[Any, Any] | None:
 def _outline(value: Any, opaque: list[object], outer: set[int]) -> Any:
     """Convert a value to canonical JSON data for hashing, so that equal values give equal JSON.
 
-    Objects that cannot be encoded are collected in `opaque`, because their content is not hashed. `outer`
-    holds the ids of the enclosing containers, to detect cycles.
+    An object that cannot be encoded is represented only by a name. It is also appended to `opaque`, so that
+    the caller can compare it directly. `outer` holds the ids of the enclosing containers, to detect cycles.
     """
     kind = type(value)
     if kind is str:

@@ -1,8 +1,7 @@
 """Waits: the sleeps, approvals and child tasks for which a task function can pause.
 
-When a task has to wait, its worker gives up the lease and is free for other tasks. The task is then split (to
-wait for children), parked (to wait for input) or released with a delay (to sleep). The task function is
-replayed when the task is claimed again.
+When a task has to wait, its worker gives up the lease and is free for other tasks. When the wait is over, a
+worker claims the task and replays its function from the top.
 """
 
 from __future__ import annotations
@@ -81,17 +80,17 @@ class Waits:
         self._children: asyncio.Task[dict[str, models.ChildResult]] | None = None
 
     def identify(self, name: str, *inputs: str) -> Call:
-        """Assign a replay key to a sleep, an approval or a wait for child tasks.
+        """Return a `Call` with the key under which a sleep, approval or wait for children is recorded.
 
-        Keys depend on the order in which they are assigned, so do not `await` anything before using this
-        method.
+        Identical waits are told apart by the order of these calls. Call this as soon as the task function
+        asks to wait: an `await` in between could change the order on a replay.
         """
         self._execution.check()
         with self._execution.interrupting():
             if (step := running_step.get()) is not None:
+                # Waiting suspends the task, so the unfinished step would run again from its start.
                 raise Failed(
-                    f"step {step.name!r} cannot wait for {name!r}, because waiting suspends the task and "
-                    "the unfinished step would then run again. "
+                    f"step {step.name!r} cannot wait for {name!r}: waiting is not allowed inside a step. "
                     "Wait in the task function, between steps.",
                     retry=False,
                 )
@@ -100,7 +99,8 @@ class Waits:
     async def _begin(self, call: Call, kind: str, **fields: Any) -> Any:
         """Record the start of a sleep, approval or wait for child tasks, unless an earlier run did.
 
-        Return the `output` field as it was first recorded. For a sleep, this is the wake-up time.
+        Return `fields["output"]`, or the value that the earlier run recorded for it. A sleep thus keeps its
+        original wake-up time.
         """
         execution = self._execution
         await execution.open()
@@ -110,17 +110,17 @@ class Waits:
         return fields.get("output")
 
     def _end(self, call: Call) -> None:
-        """Save the step exceptions that the task function caught before `call`, a wait that has just ended.
+        """After a wait has ended, mark earlier step failures as caught and queue them to be saved.
 
-        A replay must raise the same exceptions again in order to take the same path.
+        The task function got past those failures, so a replay must raise them again to take the same path.
         """
         failures = self._execution.failures
         self._execution.deferred += failures.handled(failures.before(call))
 
     async def take_turn(self, call: Call) -> None:
-        """Hold back the result of `call`, so that concurrent waits always finish in the same order.
+        """Wait for the turn of `call`, so that concurrent sleeps and approvals return in a fixed order.
 
-        The first run records the order, and replays follow it.
+        The first run of the task function records the order, and later runs follow it.
         """
         execution, key = self._execution, f"{call.key}:end"
         if (entry := execution.journal.recorded.get(key)) is not None:
@@ -131,10 +131,9 @@ class Waits:
             await execution.take_turn(detail)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the step records to save if an uncaught `ApprovalTimeout` has failed the task.
+        """Return the records to save so that a requeued task asks its timed-out questions again.
 
-        The records cancel the timeout, so that a requeued task asks its question again. `error` may be an
-        exception group.
+        There is one record for each `ApprovalTimeout` in `error`, which may be an exception group.
         """
         parks = [park for timeout, park in self._timeouts.items() if timeout in leaves(error)]
         return [{"key": f"{_EXPIRED}{park}", "name": "retry", "kind": "internal"} for park in parks]
@@ -149,8 +148,8 @@ class Waits:
     async def approval(self, call: Call, text: str, hint: Any, timeout: float | None, since_run: int) -> Any:
         """Return an approval's answer, an `ApprovalTimeout`, or the `Question` that must still be asked.
 
-        Answers to questions asked before run number `since_run` of the task function are ignored. A step has
-        produced a new result since then, so those answers may be about outdated data.
+        `since_run` is the latest run of the task function in which a step produced a new result. Questions
+        from earlier runs may be about outdated data, so their answers are ignored.
         """
         await self._begin(call, "internal")
         new_deadline_us = None if timeout is None else self._execution.now_us() + round(timeout * SECOND_US)
@@ -179,15 +178,13 @@ class Waits:
 
     @cached_property
     def _parks(self) -> dict[str, list[tuple[dict[str, Any], Any]]]:
-        """The questions and answers so far, as `(question details, answer)` pairs for each approval.
+        """The `(question details, answer)` pairs of each approval, oldest first, by the approval's key.
 
-        The dict is keyed by the approval's `Call.key`, and each list is oldest first. The task is parked
-        (waits for input) once per question, and may have to ask again, such as after an invalid answer.
-
-        A question is recorded before the task is parked. After a crash in between, the journal can hold two
-        records with the same park number, and the later one is used.
+        An approval can have several pairs, for example if it asked again after an invalid answer.
         """
         entries = self._execution.journal.recorded.values()
+        # A question is recorded before the task parks. A crash in between can leave two records with the same
+        # park number, and the later one wins.
         parks = {entry.output["park"]: entry.output for entry in entries if entry.key.startswith(_PARK)}
         by_key: dict[str, list[tuple[dict[str, Any], Any]]] = {}
         for given in self._execution.held.lease.inputs:
@@ -196,9 +193,9 @@ class Waits:
         return by_key
 
     def name_children(self, task: Task[..., Any], children: list[dict[str, Any]]) -> tuple[Call, list[str]]:
-        """Assign the keys by which a replay recognises a batch of child tasks.
+        """Compute the keys under which a batch of child tasks is recorded.
 
-        Return a `Call` that holds the key of the whole batch, and a key for each child.
+        Return `(call, keys)`. `call` identifies the whole batch, and `keys` has one key for each child.
         """
         briefs = [values.fingerprint(child["brief"])[0] for child in children]
         call = self.identify(task.name, digest(*briefs))
@@ -252,10 +249,13 @@ class Waits:
         return await held.link.store.child_results(held.lease.task_id, after=after, limit=limits.PAGE_MAX)
 
     def outcome(self, pending: Sequence[Pending]) -> Split | Park | Release:
-        """Tell the worker how to suspend a task that is waiting for everything in `pending`.
+        """Return a value that tells the worker how to suspend the task until `pending` is over.
 
-        In order of precedence, the result is a `Split` (create child tasks), a `Park` (ask the first open
-        question) or a `Release` (delay the task until the earliest wake-up time).
+        The first case that applies decides:
+
+        - Child tasks must be created: `Split`.
+        - A question needs an answer: `Park`.
+        - Otherwise: `Release`, which delays the task until its earliest wake-up time.
         """
         now_us = self._execution.now_us()
         maps = [wait for wait in pending if isinstance(wait, Children)]

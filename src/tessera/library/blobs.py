@@ -27,8 +27,8 @@ class BlobMethods:
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: For internal use by imports. Marks the blob as the content of a stored file, so that
-                the blob is deleted when no version of any file uses it.
+            for_object: Used internally when importing a store. Marks the blob as the content of an object
+                (a file in a bucket), so that it is deleted once no object refers to it.
 
         Returns:
             The SHA-256 in hex, which identifies the blob.

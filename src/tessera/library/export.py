@@ -64,8 +64,8 @@ class ExportMethods:
             finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
                 that call while the response's `left` field is True, which means that work remains.
             queues: The queues that `finish` applies to. Defaults to all.
-            conflicts: The `conflicts` from earlier responses. Each names something, such as a task, that
-                already exists here with different data. Further entries about it are skipped.
+            conflicts: The `conflicts` from earlier responses. They name the tasks and other items that
+                already exist here with different data. Entries for those items are skipped.
 
         Returns:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.

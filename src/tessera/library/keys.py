@@ -31,7 +31,8 @@ class KeyMethods:
                     (claiming one tenant's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
-                approval: An approval from `issue_approval`. Required if `effect_classes` includes "public"
+                approval: The token that `issue_approval` returns. Required if `effect_classes` includes
+                    "public"
                     (side effects that are visible to the outside world).
 
         Returns:
@@ -50,9 +51,8 @@ class KeyMethods:
     def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
         """Approve the creation of one API key that permits "public" side effects, such as publishing.
 
-        Approving requires direct access to the store's file or database, so an admin key alone cannot create
-        such a key. The approval is valid for one hour, for a single use, and only for exactly these
-        permissions.
+        The approval is valid for one hour, for a single use, and only for exactly these permissions.
+        Approving requires direct access to the store's file or database. An admin key is not enough.
 
         Args:
             **grant: The permissions of the key, as they will be passed to `issue_key`.

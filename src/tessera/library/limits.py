@@ -76,7 +76,7 @@ class LimitMethods:
         continue and count towards the limit. Any earlier shared limit on `resource` is replaced. Requires
         admin permission for all queues.
 
-        Once a resource has a shared limit, `pause_starts` on that resource affects all queues.
+        Once a resource has a shared limit, pausing the resource (see `pause_starts`) affects all queues.
 
         Args:
             resource: The resource that tasks name in `uses`. A pattern such as "account:*" gives each
@@ -111,7 +111,7 @@ class LimitMethods:
     ) -> models.SharedLimits:
         """Get the concurrency and rate limits that apply across all queues.
 
-        Requires admin permission for all queues, unless `resource` is given.
+        Listing all limits requires admin permission for all queues. Looking up one `resource` does not.
 
         Args:
             resource: Look up only this resource name or pattern. Usage is then not reported.

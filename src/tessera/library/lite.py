@@ -18,7 +18,8 @@ from tessera.library.typed_arguments import LiteTaskFields
 class LiteMethods:
     """The methods of `Tessera` for workspaces (tenants) and lite claims.
 
-    In a lite claim, agents compete for a task, and the order of their messages in a log decides who gets it.
+    A lite claim is a way to assign tasks that third parties can audit. Agents post their requests for a task
+    to a shared, ordered log, and the first request wins.
     """
 
     _call: Callable[..., Any]
@@ -58,8 +59,8 @@ class LiteMethods:
             topic_id: The role's topic, which cannot be changed later. Defaults to a new topic in the
                 store's built-in log.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: The accounts that are trusted to post claims to the topic. Messages from other
-                accounts are ignored. If the list is empty, only the store's own account is trusted.
+            accounts: The log accounts whose claims count, such as "0.0.1234" on the Hedera public ledger.
+                If the list is empty, only the account that Tessera itself posts from counts.
 
         Returns:
             The role.
@@ -128,14 +129,15 @@ class LiteMethods:
     def define_lite_task(
         self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[LiteTaskFields]
     ) -> str:
-        """Add a task to a workspace's queue. Requires admin permission.
+        """Add a task that a tenant's agents can claim with `claim_next` or `claim_task`.
 
-        `workspace_id`, `queue_id`, `title`, `brief` and `required_role_id` are required.
+        `workspace_id`, `queue_id`, `title`, `brief` and `required_role_id` are required. Requires admin
+        permission.
 
         Args:
             spec: The same fields as a dict. Keyword arguments take precedence.
             **fields: Any of the following.
-                workspace_id: The workspace's id.
+                workspace_id: The id of the workspace (tenant).
                 queue_id: The name of one of the workspace's queues.
                 title: A label for the task.
                 brief: A description of the work, as text.
@@ -173,7 +175,7 @@ class LiteMethods:
             queue_id: The queue's name.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The agent's roles to claim with (each task requires one). Defaults to all of them.
+            role_ids: Claim only tasks that require one of these roles. Defaults to all the agent's roles.
             lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
                 setting if the role has none.
 
@@ -207,7 +209,7 @@ class LiteMethods:
             task_id: The task's id.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The agent's roles to claim with (each task requires one). Defaults to all of them.
+            role_ids: Claim the task only if it requires one of these roles. Defaults to the agent's roles.
             lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
                 setting if the role has none.
 
@@ -273,12 +275,11 @@ class LiteMethods:
     ) -> models.Claims:
         """List one page of the claims made with `claim_next` or `claim_task`, oldest first.
 
-        Agents compete for a task by posting claims to an ordered log (a topic), which decides the winner.
         Both winning and losing claims are listed.
 
         Args:
-            workspace_id: Only claims in this workspace.
-            topic_id: Only claims posted to this topic (ordered log).
+            workspace_id: Only claims in this workspace (tenant).
+            topic_id: Only claims posted to this topic (the ordered log that decides who wins).
             state: Only claims in this state: "reserved" (undecided), "claimed" (won), "missed" (lost) or
                 "void" (abandoned).
             limit: The maximum number of items per page, up to 1,000.
@@ -304,10 +305,7 @@ class LiteMethods:
     def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of a role's claim log (its "topic").
-
-        A role is a group of agents that compete for the same tasks by posting claims to this log. Messages
-        have the same format as in the API of Hedera, a public ledger.
+        """Read one page of the ordered log ("topic") to which the agents with a role post their claims.
 
         Args:
             role_id: The role's id.
@@ -316,7 +314,8 @@ class LiteMethods:
             limit: The maximum number of messages, up to 1,000.
 
         Returns:
-            The `messages`, and the `next` cursor to pass as `after`.
+            The `messages`, in the format of the Hedera ledger's API, and the `next` cursor to pass as
+            `after`.
 
         Raises:
             NotFound: The role does not exist.
@@ -326,7 +325,9 @@ class LiteMethods:
         )
 
     def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret that a workspace (tenant) uses to hash ids before its claims are published.
+        """Get the secret key with which a workspace (tenant) hides its ids in the claim log.
+
+        The log of task claims can be public, so task and agent ids appear there only as keyed hashes.
 
         Args:
             workspace_id: The workspace's id.
@@ -349,7 +350,8 @@ class LiteMethods:
 
         Returns:
             How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
-            abandoned (`void`). `verified` counts the claims whose pending proof of winning was confirmed.
+            abandoned (`void`). This call also checks stored claims against the log that decided them, and
+            `verified` counts the claims that it confirmed.
         """
         return self._call("recover_claims")
 

@@ -39,8 +39,8 @@ class QueueResults(Struct, frozen=True):
 def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) -> TaskResult:
     """Build a `TaskResult` from a task, its summary (`line`) and what workers submitted for it.
 
-    `output` comes from the last submission. `error` comes from `task`, which also knows of later
-    cancellations and expired leases, unless the last submission succeeded.
+    `output` comes from the last submission. For a task that failed or was cancelled, `error` is the last
+    error or the cancellation reason.
     """
     last = submits[-1] if submits else None
     error = task.last_error if task.state == "dead" else task.cancel_reason or task.last_error

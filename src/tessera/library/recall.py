@@ -41,13 +41,13 @@ class RecallMethods:
 
         Args:
             ref: The `ref` of a search result: "RECORD_STORE/KEY" for a record, or "BUCKET/KEY" for a file.
-            home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
+            home: Where to look if `ref` is ambiguous: "store" (record stores) or "bucket" (files).
 
         Returns:
             The title, size, content type and latest versions, without the text.
 
         Raises:
-            NotFound: The record or object does not exist.
+            NotFound: The record or file does not exist.
         """
         return self._call("noun", home=home, **_split_ref(ref))
 
@@ -60,21 +60,21 @@ class RecallMethods:
         version: int | None = None,
         home: str | None = None,
     ) -> models.NounText:
-        """Read a byte range of the text of a "noun": a stored JSON record or file.
+        """Read a byte range of the text of a stored JSON record or file.
 
         Args:
             ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
             first: The byte offset to start at.
             length: The maximum number of bytes, up to 65,536.
             version: The version to read. Defaults to the latest.
-            home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
+            home: Where to look if `ref` is ambiguous: "store" (record stores) or "bucket" (files).
 
         Returns:
             The `text`, and the `next` offset to pass as `first`, which is None at the end.
 
         Raises:
-            NotFound: The record, object or version does not exist.
-            InvalidRequest: The object is not text. Use `get_object` to read its bytes.
+            NotFound: The record, file or version does not exist.
+            InvalidRequest: The file is not text. Use `get_object` to read its bytes.
         """
         return self._call(
             "read_noun", first=first, length=length, version=version, home=home, **_split_ref(ref)

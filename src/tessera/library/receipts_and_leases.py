@@ -11,8 +11,8 @@ from tessera.queue.models import Lease, Receipt
 class ReceiptsAndLeases(Struct, frozen=True):
     """The result of `submit_and_claim`: a receipt or error for each submit, and the new leases.
 
-    If `leases` is empty, wait `retry_after_seconds` and call `claim_batch`. A failure to claim is not raised
-    here. It gives a delay of 0, and `claim_batch` raises the error if it persists.
+    If `leases` is empty, wait `retry_after_seconds` and call `claim_batch`. If claiming failed, no error is
+    raised: `leases` is empty and `retry_after_seconds` is 0.
     """
 
     results: list[Receipt | TesseraError]

@@ -39,9 +39,9 @@ class RetentionMethods:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            The retention periods, each with the number of items removed so far. Those for transcripts are
-            in `transcript_terms`, and all others are in `terms`. The response also has a signed Merkle root
-            hash, which can prove a task's result after the task has been deleted.
+            Two lists of retention periods: `transcript_terms` for transcripts and `terms` for all other data.
+            Each period shows how many items it has removed. The response also has a signed Merkle root hash,
+            which can prove a task's result after the task has been deleted.
         """
         return self._call("retention")
 
@@ -54,8 +54,8 @@ class RetentionMethods:
             what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
                 "items". For a record store: "records". For a bucket: "objects". Only superseded
                 versions of records and objects are removed.
-            name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
-                retention period of their own.
+            name: The name of the queue, feed, record store or bucket. "*" previews the default period, which
+                applies wherever no specific period is set.
             days: The retention period to preview.
 
         Returns:

@@ -36,8 +36,8 @@ class StatisticsMethods:
         Args:
             since: The start of the period (RFC 3339). Default: an hour before `until`.
             until: The end of the period (RFC 3339). Default: now. The period is widened to whole buckets.
-            bucket_seconds: The length of a bucket, in whole minutes. It must be whole hours if the period
-                starts over 26 hours ago, and a day if it starts over 35 days ago. Default: automatic.
+            bucket_seconds: The length of a bucket, as a multiple of 60. It must be a multiple of 3,600 if the
+                period starts over 26 hours ago, and 86,400 if it starts over 35 days ago. Default: automatic.
             by: Return a series for each "queue", "worker" or "model".
             queue: Only this queue.
             worker: Only this worker.

@@ -28,14 +28,18 @@ class StepMethods:
         If a step's key is already recorded, the new data is ignored. A step's tokens and cost are included in
         the store's cost reports.
 
+        A step has these optional fields:
+
+        - `output`: The result, as up to 256 KiB of JSON. It is stored verbatim.
+        - `blobs`: For a larger result, the hashes from `put_step_blob`, instead of `output`.
+        - `kind`: "step", "sleep" or "internal".
+        - `detail`: Up to 8 KiB of JSON metadata.
+        - `error`, `duration_seconds`, `model`, `input_tokens`, `output_tokens` and `cost_usd`.
+
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
-            steps: 1 to 100 steps. Each has a `key` that is unique within the task, and a `name`. Its result
-                is an `output` of up to 256 KiB of JSON, which is stored verbatim, or `blobs`: hashes from
-                `put_step_blob`. It may also have a `kind` ("step", "sleep" or "internal"), a `detail` of up
-                to 8 KiB of JSON, an `error`, `duration_seconds`, a `model`, `input_tokens`, `output_tokens`
-                and `cost_usd`.
+            steps: 1 to 100 steps. Each needs a `name`, and a `key` that is unique within the task.
 
         Returns:
             A response whose `existing` field lists the keys that were already recorded.
@@ -67,9 +71,10 @@ class StepMethods:
         return self._call("steps", task_id=task_id, after=after, limit=limit)
 
     def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
-        """Upload one chunk of a step's output that is too large to pass to `record_steps` directly.
+        """Upload one chunk of a large step output.
 
-        The chunk is deleted after an hour, unless a recorded step refers to it.
+        Use this when an output is too large for `record_steps`. The chunk is deleted after an hour, unless a
+        recorded step refers to it.
 
         Args:
             task_id: The leased task's id.
@@ -98,7 +103,7 @@ class StepMethods:
 
         Raises:
             NotFound: The task does not exist, or does not have the blob.
-            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
+            Forbidden: The caller uses a tenant's API key, and the task is not leased to that caller.
             Unavailable: The stored bytes are corrupt.
         """
         return _joined(self._call_raw("step_blob", task_id=task_id, sha256=sha256))

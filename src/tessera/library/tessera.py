@@ -54,20 +54,20 @@ class Door(Protocol):
             body: The content, for operations that upload bytes.
 
         Returns:
-            The response model, with JSON documents still encoded.
+            The response model. JSON fields, such as a task's input and output, are not decoded.
 
         Raises:
             TesseraError: The operation failed.
         """
 
     def as_key(self, secret: str) -> Door:
-        """Return a transport to the same store that authenticates with an API key.
+        """Return a `Door` to the same store that authenticates with an API key.
 
         Args:
             secret: The API key.
 
         Returns:
-            A transport that shares this one's connections.
+            A `Door` that shares this one's connections.
         """
 
     def close(self) -> None:
@@ -159,8 +159,8 @@ class Tessera(
     def define_queue(self, name: str, **settings: Unpack[QueueSettings]) -> models.QueueConfig:
         """Create a queue, or update the given settings of an existing one.
 
-        Omitted settings keep their current value, or get their default in a new queue. Changing
-        `lease_seconds` does not affect the maximum duration of existing leases. Requires admin permission.
+        Omitted settings keep their current value, or get their default in a new queue. Requires admin
+        permission.
 
         Args:
             name: The queue's name.
@@ -168,8 +168,8 @@ class Tessera(
                 heartbeat_seconds: How often workers must send a heartbeat, from 1 to 600. Default: 60.
                 miss_limit: The number of missed heartbeats after which a lease expires, from 1 to 10.
                     Default: 3.
-                lease_seconds: The maximum duration of a lease despite heartbeats, from 1 to 3,600. Default:
-                    600.
+                lease_seconds: How long a lease can last even if heartbeats keep arriving, from 1 to 3,600.
+                    Existing leases keep their old limit. Default: 600.
                 max_attempts: The number of failures after which a task is dead (dead-lettered), from 1 to 20.
                     Default: 3.
                 backoff_base_seconds: The longest delay before the first retry. This bound doubles after each
@@ -335,7 +335,7 @@ class Tessera(
     def result(self, task_id: str, timeout: float | None = None) -> Any:
         """Wait until a task has ended, and return its output.
 
-        If the task was requeued, this waits for its latest successor.
+        Requeuing a task replaces it with a new task. In that case, this waits for the newest replacement.
 
         Args:
             task_id: The task's id.
@@ -479,16 +479,16 @@ class Tessera(
     def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
-        Logs a warning if a parent or dependent task has already continued or ended without this task's
-        result. Also logs one if the new task inherits a failed child or dependency. Requires admin
-        permission.
+        Requires admin permission. Logs a warning in these cases:
+
+        - A parent or dependent task has already continued or ended without this task's result.
+        - One of the task's children or dependencies has failed too.
 
         Args:
             task_id: The dead task's id.
-            downstream: Also requeue the parent and dependent tasks that died because this task gave no
-                result.
-            from_scratch: Restart from the beginning. The successor does not inherit the dead task's
-                checkpoint, its steps, its children, or the inputs that it was resumed with.
+            downstream: Also requeue the parent and dependent tasks that died because this task failed.
+            from_scratch: Discard all saved progress: the checkpoint, recorded steps, child tasks and the
+                inputs that the task was resumed with.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -652,7 +652,7 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Leases | models.Empty:
-        """Lease several ready tasks or, if there are none, return when to try again.
+        """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
         Args:
             queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
@@ -696,8 +696,9 @@ class Tessera(
     ) -> models.Lease:
         """Extend a lease and optionally report progress.
 
-        Call this at least every `lease.heartbeat_seconds`. Unless you pass `renew`, the lease still ends at
-        its hard deadline, which is set by the queue's `lease_seconds`.
+        Call this at least every `lease.heartbeat_seconds`. A lease also has a hard deadline, the queue's
+        `lease_seconds` after the claim. Heartbeats cannot extend the lease past that deadline unless you pass
+        `renew`.
 
         Args:
             task_id: The leased task's id.
@@ -854,9 +855,9 @@ class Tessera(
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
-            children: 1 to 100 dicts, each with a `brief`. The keys `kind`, `queue`, `effect_class`,
-                `priority`, `uses` and `alone` default to the parent's. A child may also have a `task_id`, a
-                `title`, and `after`: the indexes of earlier children to wait for.
+            children: 1 to 100 dicts. Each needs a `brief`, the child's input. It may have a `task_id`, a
+                `title`, and `after`: the indexes of earlier children to wait for. The `enqueue` options
+                `kind`, `queue`, `effect_class`, `priority`, `uses` and `alone` default to the parent's.
 
         Returns:
             The children's ids, in the order given.
@@ -874,9 +875,9 @@ class Tessera(
     def fan_out(self, task_id: str, fencing_token: int, children: Iterable[Mapping[str, Any]]) -> list[str]:
         """Split a leased task into as many as 10,000 child tasks and end the lease.
 
-        Unlike `split`, this does not limit the number of unfinished tasks under one root task. When the
-        parent is claimed again, `lease.children` holds at most 4 MiB of the children's outputs. Use
-        `child_results` to read them all.
+        Use this for jobs that are too large for the `split` method, which also caps the unfinished tasks in a
+        whole task tree. When the parent is claimed again, `lease.children` holds at most 4 MiB of the
+        children's outputs. Use `child_results` to read them all.
 
         Args:
             task_id: The leased task's id.
@@ -1015,12 +1016,12 @@ class Tessera(
         )
 
     def reap(self) -> int:
-        """Expire overdue leases, time out waits for input, and queue due retries and scheduled tasks.
+        """Process expired leases, due retries, due schedules and timed-out waits for input.
 
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            The number of expired leases, retries and timed-out parked tasks that were processed.
+            The number of leases, retries and waits that were processed.
         """
         return self._call("reap").reaped
 
@@ -1058,8 +1059,8 @@ class Tessera(
     ) -> models.Job:
         """Record the status, usage or cost of an LLM call (a "job"). Omitted values are unchanged.
 
-        Each job belongs to one attempt at a task. Marking the job as cancelled fails that attempt, if it is
-        still running.
+        Each job belongs to one attempt at a task. If that attempt is still running, marking the job as
+        cancelled fails the attempt.
 
         Args:
             job_id: The id given to `register_job`.

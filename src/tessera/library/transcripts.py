@@ -28,7 +28,8 @@ class TranscriptMethods:
             first_number: The number of the first of these entries. Each attempt counts from 1.
             entries: Up to 100 entries. Each has a `text` of up to 64 KiB and a `kind`: "prompt", "message",
                 "thought", "tool", "command", "output", "exit", "permission" or "notice". It may also have a
-                `label`, an `exit_code`, and `omitted_bytes` (how much text you dropped before it).
+                `label` and an `exit_code`. If you skipped text between two entries, give its size as
+                `omitted_bytes` on the second.
 
         Returns:
             The `attempt`, and the `number` of its last entry.

@@ -116,7 +116,7 @@ class TriageMethods:
 
         Args:
             task_ids: The tasks' ids.
-            change_id: The id that an earlier call returned. If given, `undo_change` reverts both calls.
+            change_id: Add these requeues to an earlier call's change, so that they can be undone together.
             downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
@@ -282,19 +282,18 @@ class TriageMethods:
     def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        - A requeue is undone by cancelling the new tasks, except those that a worker has already claimed.
-        - A cancellation is undone by requeuing the tasks.
-        - Dismissed tasks return to the list of failed tasks, and edited tasks get their old values back.
+        The undo is not atomic. The response lists the affected tasks in the field shown:
 
-        The undo uses several transactions.
+        - Undoing a requeue cancels the new tasks, unless a worker has already claimed them (`cancelled`).
+        - Undoing a cancellation requeues the tasks (`requeued`).
+        - Undoing `dismiss_tasks` puts the tasks back on the list of failed tasks (`recalled`).
+        - Undoing an edit restores the old values (`restored`).
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The tasks that the undo `cancelled` or `requeued`. `recalled` lists the tasks that are no longer
-            dismissed, and `restored` lists those whose edits were reverted. `passed_over` gives the reason
-            for each skipped task.
+            The affected tasks. `passed_over` gives the reason for each skipped task.
         """
         done = self.change(change_id)
         cancellation = self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)

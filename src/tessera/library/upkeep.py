@@ -49,8 +49,8 @@ class MaintenanceMethods:
 
         Args:
             tell: A progress callback, called as `tell(step, done, total)`.
-            roots: Signed Merkle roots of the receipts of deleted tasks, saved from earlier calls of the
-                `retention` method. The check confirms that the store still matches them.
+            roots: Signed Merkle root hashes that the `retention` method returned earlier. The check confirms
+                that the receipts of deleted tasks still match these hashes.
 
         Returns:
             A report. Problems are listed in it rather than raised.
@@ -179,8 +179,8 @@ class MaintenanceMethods:
 
         Args:
             topic_id: Check only this topic.
-            mirror: For a log on the Hedera public ledger, the URL of the mirror node (read API) to use.
-                Defaults to the store's configured log.
+            mirror: The URL of a mirror node (read API) of the Hedera public ledger. If given, the log is read
+                from there instead of from the store's usual source.
             tell: A progress callback, called as `tell(topic, messages_done, total)`.
 
         Returns:
@@ -196,6 +196,7 @@ class MaintenanceMethods:
         keeper = getattr(self._transport, "keeper", None)
         if keeper is None:
             raise InvalidRequest(
-                "this operation needs direct access to the store; open its file on the store's machine"
+                "this operation needs direct access to the store; use the store's file path or database URL "
+                "instead of the service's URL"
             )
         return keeper()

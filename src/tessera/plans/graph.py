@@ -1,8 +1,8 @@
-"""Compute the dependency graph of a plan's tasks, and an order in which to run them one at a time.
+"""Compute the dependency graph of a plan's tasks, and sort it topologically.
 
 Each plan item has two nodes in the graph: its start and its end. Nested items wait for their parent's start,
-and the parent's end waits for them. One group of items can then wait for another group with a single edge,
-however large the groups are.
+and the parent's end waits for them. A dependency between two parents then takes a single edge, however many
+nested items they have.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ _Node = tuple[int, bool]  # an item's index, and whether this is its end
 
 @dataclass(eq=False)
 class Step:
-    """A task in the dependency graph, with the steps that it waits for.
+    """A node in the dependency graph: one task to enqueue for a plan item.
 
-    If `is_join` is True, the task does no work and only waits for its dependencies. Joins let an item wait
-    for more tasks than the per-task dependency limit allows.
+    `after` lists the nodes that it waits for. If `is_join` is True, the task does no work. It only bundles
+    dependencies, because a task can have a limited number of them.
     """
 
     item: Item  # for a join, the first item that needs it
@@ -81,8 +81,8 @@ def _edges(plan: Plan) -> dict[_Node, list[_Node]]:
 def _in_order(items: Sequence[Item], sources: dict[_Node, list[_Node]]) -> list[_Node]:
     """Sort the unfinished part of the plan's dependency graph topologically.
 
-    Each plan item has a start node and an end node. The sort covers the end node of every unfinished item,
-    and everything downstream of those nodes. Raise `InvalidRequest` if there is a cycle.
+    A finished item's nodes are included only if they wait for an unfinished item. Raise `InvalidRequest` if
+    there is a cycle.
     """
     targets: dict[_Node, list[_Node]] = defaultdict(list)
     for node, earlier in sources.items():

@@ -43,8 +43,8 @@ class Source(Struct, frozen=True, omit_defaults=True):
 def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
     """Compute a `Source` for every plan item: the task id, file and title hash that identify it.
 
-    Finished items are included. `known_file` overrides the file name, which is otherwise derived from the
-    plan's path.
+    Finished items are included. Task ids depend on the plan's file name. Pass `known_file` to use that name
+    instead of deriving it from the plan's path.
     """
     name_of, digest_of = cache(_name_of), cache(text_digest)
     sources: dict[Item, Source] = {}
@@ -97,7 +97,7 @@ def repository_of(path: Path) -> Path | None:
 def _without_key(item: Item) -> str:
     """Return an item's title without a leading number such as "T012".
 
-    Task ids are hashed from the result, so renumbering a plan does not change them.
+    Task ids are computed from this shortened title, so renumbering a plan does not change them.
     """
     first, _, rest = item.title.partition(" ")
     return rest if rest and first.strip("*_`[]:.)") == item.key else item.title

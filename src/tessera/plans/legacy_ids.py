@@ -1,4 +1,4 @@
-"""Compute the task ids that earlier Tessera releases gave to plan items, to avoid rerunning them.
+"""Compute the task ids that earlier Tessera releases gave to plan items, so no item runs twice.
 
 Those releases hashed an item's whole text, as read by a line-based parser. This module keeps a copy of that
 parser. Do not fix its parsing bugs, because that would change the ids.
@@ -45,7 +45,7 @@ class LegacyItem:
 
     @property
     def outline(self) -> tuple[str, str]:
-        """The first line of the item and the first line of its parent.
+        """The first line of this plan item and the first line of its parent item.
 
         Used to recognize an item after its other lines have been edited.
         """
@@ -59,7 +59,7 @@ class LegacyItem:
 
 
 def outline_of(text: str) -> tuple[str, str]:
-    """Return the first lines of the plan item, and of its parent, from which a task was created.
+    """Return `(item's first line, parent's first line)` for the plan item that a task came from.
 
     `text` is the task's instructions, in the format of an earlier Tessera release.
     """

@@ -53,8 +53,8 @@ class StoredTasks:
 def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
     """Map each unfinished item of `plan` to the id of its existing task, if it has one.
 
-    An item keeps its task even if the user seems to have moved it within the plan file or to another file. A
-    warning is then added to the plan.
+    An item that was moved within the plan file, or to another file, is matched by its title. A warning about
+    the move is added to `plan`.
     """
     sources = identity.sources_of(plan)
     unclaimed = {  # a replacement overwrites its predecessor
@@ -78,10 +78,10 @@ def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
 
 
 def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source, str]]) -> dict[Item, str]:
-    """Find the existing task ids of items that moved to another heading, parent or file.
+    """Find the task ids of plan items that were moved to another heading, parent or file.
 
-    `missing` holds the items with no task yet, and `unclaimed` the tasks with no item. They are paired by
-    title.
+    Moving an item changes its computed id. So the items whose id matched no task (`missing`) are paired by
+    title with the tasks that matched no item (`unclaimed`).
     """
     if not missing or not unclaimed:
         return {}
@@ -111,9 +111,9 @@ def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source
 def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> str | None:
     """Detect a renamed plan file, and return its old name or None.
 
-    `missing` holds the plan items for which no stored task was found, and `unclaimed` describes the stored
-    tasks that matched no item. A file counts as renamed if it no longer exists and its tasks match more than
-    half of `missing`.
+    `missing` and `unclaimed` are the plan items and stored tasks that could not be matched by id. A file
+    counts as renamed if it no longer exists and its tasks have the same titles and sections as most of
+    `missing`.
     """
     wanted = {(source.section, source.title) for source in missing.values()}
     shared = Counter(source.file for source in unclaimed if (source.section, source.title) in wanted)
@@ -125,10 +125,10 @@ def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> st
 
 
 def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
-    """Find the tasks that earlier Tessera releases created for the plan items in `missing`.
+    """Map the plan items in `missing` to the ids of tasks that earlier Tessera releases created.
 
-    Return the task ids by item. Those releases created one task for all items with identical text. The first
-    such item gets that task. If the task is done, identical items in the same section count as done too.
+    Those releases gave identical items one shared task, which now goes to the first of them. Duplicates in
+    the same section share the task only if it is already done.
     """
     by_line = legacy_ids.items_by_line(plan.text) if missing else {}
     items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
@@ -155,10 +155,9 @@ def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[It
 
 
 def _is_from_plan(task: TaskView) -> bool:
-    """Return True if the task is the stored task of a plan item.
+    """Return True if `task` was created from a plan item.
 
-    Requeuing a task creates a copy. While the original is still stored, only the original counts, so that no
-    item is counted twice.
+    A copy made by requeuing does not count while the original task is still stored.
     """
     if task.task_id.startswith(_GENERATED_PREFIX):
         return identity.SOURCE in task.brief and task.requeued_from is None
@@ -168,7 +167,7 @@ def _is_from_plan(task: TaskView) -> bool:
 def _has_title(text: str, item: Item) -> bool:
     """Return True if `text` contains the first two words of the plan item's title.
 
-    `text` is the same item as parsed by an earlier Tessera release. This checks that the two parsers agree.
+    This is a quick check that the legacy parser, which produced `text`, found the same item on that line.
     """
     return all(word in text for word in re.findall(r"[A-Za-z]+", item.title)[:2])
 

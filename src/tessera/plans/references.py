@@ -39,10 +39,10 @@ def resolve(plan: Plan) -> dict[Item, list[Item]]:
 
 
 def hold_dependents(plan: Plan) -> None:
-    """Skip the plan items that have to wait for a deferred or blocked item.
+    """Skip the plan items that depend on, or are nested under, a deferred or blocked item.
 
-    These are its dependents and its nested items. A deferred or blocked item gets no task, so they would
-    otherwise start too early.
+    A deferred or blocked item is not enqueued. Its dependents would have nothing to wait for and would start
+    too early.
     """
     held = [item for item in plan.items if item.skipped in vocabulary.HELD]
     if not held:
@@ -103,8 +103,8 @@ def _unresolved(plan: Plan, item: Item, reference: str, found: list[Item]) -> Re
     problem = f"{item.label} depends on {reference!r}"
     if found:
         raise InvalidRequest(
-            f"{item.place}: {problem}, which could be {found[0].place} or {found[1].place}."
-            " Give them different ids"
+            f"{item.place}: {problem}, which is ambiguous: it matches the items at {found[0].place} and "
+            f"{found[1].place}. Give them different ids"
         )
     if not plan.is_excerpt:
         raise InvalidRequest(

@@ -1,4 +1,4 @@
-"""Enqueue the tasks of a plan, and update queued tasks whose items have changed.
+"""Enqueue the tasks of a plan file, and update queued tasks that were since edited in the file.
 
 Every write is idempotent and dependencies are stored first, so an interrupted run can simply be repeated.
 """
@@ -38,8 +38,9 @@ class Status(StrEnum):
 class Counts:
     """The result of comparing a plan with the tasks in a queue.
 
-    `statuses` gives the status of each unfinished plan item, such as new or already queued. `unlisted` holds
-    the queue's unstarted tasks that came from another plan, or whose item was removed from this plan.
+    Attributes:
+        statuses: The status of each unfinished plan item, such as new or already queued.
+        unlisted: Unstarted tasks in the queue that came from a plan but are not in this one.
     """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
@@ -54,20 +55,19 @@ class Counts:
 def compare(store: Tessera, planned: Sequence[PlannedTask], queue: str) -> Counts:
     """Report which of the planned tasks are new, changed or already in `queue`, without writing.
 
-    The store is not changed, but `planned` is: tasks take the ids of their stored versions, and warnings are
-    added to each task's `plan`.
+    `planned` is modified: a task that is already in the queue gets its existing id. Any warnings are added to
+    the `Plan` that the tasks came from.
     """
     return _Changes(store, planned, queue).counts
 
 
 def store(store: Tessera, planned: Sequence[PlannedTask], queue: str | None = None) -> Counts:
-    """Enqueue the planned tasks that are new, update those that changed, and return their statuses.
+    """Enqueue the new tasks in `planned`, update the changed ones, and return what was found.
 
-    This modifies `planned`: tasks take the ids of their stored versions, and warnings are added to each
-    task's `plan`.
+    `planned` is modified: a task that is already in the queue gets its existing id. Any warnings are added to
+    the `Plan` that the tasks came from.
 
-    `queue` is used only if `planned` is empty, since each planned task names its own queue. The result then
-    still lists the tasks that earlier plans left in that queue.
+    `queue` is the queue to compare with if `planned` is empty. Otherwise the tasks' own queue is used.
     """
     queue = planned[0].request["queue"] if planned else queue
     if queue is None:
@@ -211,10 +211,10 @@ class _Changes:
         return total
 
     def _cancel_replaced(self) -> None:
-        """Cancel the old versions of replaced tasks, and any no-op "join" tasks that wait for them.
+        """Cancel the tasks that an edit of the plan has replaced, and helper tasks that wait for them.
 
-        Dependents are cancelled before their dependencies. Otherwise a dependent could start, because a task
-        becomes ready when its dependencies are cancelled.
+        Cancelling a task unblocks the tasks that depend on it. Dependents are therefore cancelled first, so
+        that they cannot start.
         """
         obsolete: dict[str, None] = {}
         for task in self._stored.by_id.values():

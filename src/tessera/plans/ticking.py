@@ -25,8 +25,8 @@ IsTask = Callable[[str], bool]  # returns True if the store has a task with this
 def ticked(content: bytes, source: Source, is_task: IsTask) -> bytes:
     """Check off one item in a plan file, and return the file's new content.
 
-    `source` identifies the item. Enclosing groups are checked too, once all of their items are finished. An
-    item that has no checkbox, or is already marked, is left unchanged.
+    `source` identifies the item. A parent's checkbox is ticked too, once all of its nested items are
+    finished. An item that has no checkbox, or is already marked, is left unchanged.
 
     Raises `InvalidRequest` if the plan cannot be parsed or no longer contains the item.
     """
@@ -81,7 +81,7 @@ def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], by
         if encode(text) == content:
             return text, encode
     raise InvalidRequest(
-        f"saving {source.file} in its current encoding would change unrelated text. Convert it to UTF-8"
+        f"{source.file} cannot be edited safely: re-encoding it would alter other text. Convert it to UTF-8"
     )
 
 
@@ -93,8 +93,8 @@ def _content(path: Path) -> bytes:
 def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
     """Return the item of `plan` that `source` refers to, or raise `InvalidRequest`.
 
-    Look for the item by id first. Moving an item to another section changes its id, so then look for an item
-    with the same title and no task of its own. Exactly one item must match.
+    Match by id. If that fails, the item may have moved, which changes its id. Then accept an item with the
+    same title, provided that its new id does not belong to another task. Exactly one item must match.
     """
     same_title = {
         item: other
@@ -105,7 +105,8 @@ def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
     found = found or [item for item, other in same_title.items() if not is_task(other.id)]
     if len(found) != 1:
         raise InvalidRequest(
-            f"the task's item was reworded or removed in {source.file}. If it is still there, tick it by hand"
+            f"cannot find the task's checkbox in {source.file}: its line was reworded or removed. If it is "
+            "still there, tick it by hand"
         )
     return found[0]
 

@@ -79,8 +79,8 @@ def find(tx: Transaction, serial: int, sha256: str) -> StepBlobRow | None:
 def keep(tx: Transaction, blob: StepBlobRow) -> None:
     """Stop a blob from expiring, because a step now refers to it.
 
-    This writes to the store. A transaction must do all of its reads before its first write, so call this
-    last.
+    This writes to the store. Call it after all reads, because a Tessera transaction may not read once it has
+    written.
     """
     if not blob.is_used:
         tx.save("save_step_blob", replace(blob, is_used=1))

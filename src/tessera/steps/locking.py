@@ -1,7 +1,6 @@
-"""Tell the PostgreSQL and D1 storage engines how to schedule step operations.
+"""Tell the PostgreSQL and D1 storage engines which thread pool runs `record_steps`.
 
-The engines reserve threads for requests from workers with running tasks. `record_steps` runs on those
-threads.
+It uses the pool that is reserved for workers that already hold a lease.
 """
 
 from __future__ import annotations

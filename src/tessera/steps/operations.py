@@ -64,8 +64,7 @@ def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
 def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps) -> Steps:
     """Return a page of a task's steps, in the order in which they were recorded.
 
-    A page ends after about 2 MiB. A caller with a tenant's (workspace) API key can read the steps only while
-    the task is leased to that caller.
+    A page ends after about 2 MiB. A caller whose API key is limited to one tenant must hold the task's lease.
     """
     serial, after = access.readable_task(tx, caller, request.task_id).serial, request.after
     sizes = tx.all("step_sizes", serial=serial, after=after, limit=request.limit + 1)

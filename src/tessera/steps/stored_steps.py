@@ -27,7 +27,7 @@ def columns(step: NewStep, where: str) -> dict[str, Any]:
     detail = _verbatim(step.detail, f"{where}detail", limits.STEP_DETAIL_BYTES_MAX)
     text_sizes.check_text_size(step.error, f"{where}error", limits.ERROR_BYTES_MAX)
     if step.blobs and output != b"null":
-        raise InvalidRequest(f"{where}output: cannot be combined with blobs: pass only one of them")
+        raise InvalidRequest(f"{where}output: a step can have `output` or `blobs`, but not both")
     blobs = json_text(step.blobs).encode()
     return structs.asdict(step) | {
         "size": len(blobs) + len(detail) + len(output) + len((step.error or "").encode()) + _OVERHEAD_BYTES,
@@ -47,8 +47,8 @@ def shown(row: StepRow) -> Step:
     """Convert a row to the API model. Raises `Unavailable` if the row is damaged."""
     if not is_intact(row):
         raise Unavailable(
-            f"step {row.number} of the task is damaged on disk: restore a backup, or requeue the task from "
-            "scratch",
+            f"step {row.number} of the task is damaged on disk: restore a backup, or discard the task's "
+            "steps with `tessera retry TASK --from-scratch`",
             definite=True,
         )
     return Step(
@@ -77,8 +77,8 @@ def _digest(key: str, *documents: bytes) -> str:
 def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:
     """Validate a JSON document's size, syntax and depth, and return its text without reformatting.
 
-    The only change is that a literal U+FDD0 character becomes its JSON escape. Tessera reserves that
-    character and strips it from incoming requests, so importing an exported step would otherwise lose it.
+    The only change is that a literal U+FDD0 character is replaced by its JSON escape. Tessera strips the
+    literal character from all requests, including imports. The escape survives an export and import.
     """
     text = bytes(document).replace("\ufdd0".encode(), rb"\ufdd0")
     if len(text) > bytes_max:

@@ -74,7 +74,7 @@ class World:
     _numbers: Iterator[int] = field(default_factory=lambda: count(1))
 
     def pass_seconds(self, seconds: float) -> None:
-        """Advance the clock of every store that uses this world.
+        """Advance the fake clock, for every store that was opened with this `World`.
 
         Args:
             seconds: The time to add. A negative value sets the wall clock back and leaves the monotonic clock
@@ -162,7 +162,7 @@ class LoopThread:
         return asyncio.run_coroutine_threadsafe(self._await(self.engine.submit, verb, *args), self._loop)
 
     def read(self, look: Verb, *args: Any) -> Any:
-        """Run a read-only operation concurrently with the writer, and wait for it.
+        """Run a read-only operation and return its response. Writes can proceed meanwhile.
 
         Args:
             look: The operation's function, which is called as `look(transaction, runtime, *args)`.

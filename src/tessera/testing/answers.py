@@ -31,17 +31,17 @@ class Answers:
 
     def __init__(self, store: Tessera, script: Approvals) -> None:
         if isinstance(script, str) or not (callable(script) or isinstance(script, Sequence | Mapping)):
-            raise TypeError(f"approvals takes a list, a dict or a function; write approvals=[{script!r}]")
+            raise TypeError(f"`approvals` must be a list, dict or function; write approvals=[{script!r}]")
         self.questions: list[str] = []
         self._store, self._script = store, script
         self._remaining = deque(script if isinstance(script, Sequence) else ())
         self._given: dict[tuple[str, object], Any] = {}
 
     async def answer(self, task: models.TaskView, announcement: Mapping[str, Any] | None) -> None:
-        """Give the scripted answer to a task that has just started waiting for input.
+        """Answer the question that `task` has just asked, using the test's `approvals`.
 
-        `announcement` is what `context.approval` recorded about the question, including its identity and
-        deadline. It is None if the question came from a plain worker handler.
+        `announcement` holds the question's key and deadline if the task asked with `context.approval`. It is
+        None if a handler asked by returning `Park`.
         """
         question = task.park_reason or ""
         # One approval parks several times if its timeout is long, or if a concurrent sleep ends first.
@@ -60,7 +60,7 @@ class Answers:
             if (task.resume_at if announcement is None else announcement["deadline_us"]) is None:
                 raise AssertionError(
                     f"the test answers {question!r} with TIMEOUT, but the question has no timeout and would "
-                    "wait forever. Give the question a timeout, or answer it"
+                    "wait forever. Give the question a timeout, or replace TIMEOUT with a real answer"
                 )
             return
         try:

@@ -36,10 +36,10 @@ def run_task(
     """Run a task and its children to completion, on a temporary store with a fake clock.
 
     Sleeps, backoff, rate limits and approval timeouts take no real time. The app's own store is not opened,
-    and its schedules do not run. If the task fails after its retries, the function's exception is raised.
+    and its schedules do not run. If the task fails after its retries, its last exception is raised.
 
-    A fake is a value to return, an exception to raise, or a function that gets the same arguments. Its result
-    is converted to the return type of the function that it replaces.
+    A fake replaces a step or a task. It is a value to return, an exception to raise, or a function to call
+    with the real arguments. Its result is converted to the real function's return type.
 
     Tasks started with `context.enqueue` run too, and their failures are raised. If those tasks enqueue
     further tasks, the test stops after ten generations and leaves the rest unfinished.
@@ -50,7 +50,7 @@ def run_task(
         approvals: The answers to questions: a list in the order of asking, a dict keyed by substrings of the
             questions, or a function of the question. The answer `TIMEOUT` lets a question time out.
         fake_steps: Fakes for steps, by the step's name or by its function.
-        fake_tasks: Fakes for child tasks and enqueued tasks, by task. They get all arguments but the context.
+        fake_tasks: Fakes for child tasks and enqueued tasks, by task. A fake gets no `context` argument.
         check_replay: After a task with steps finishes, replay it as a worker would after a crash.
             The replay must run no step and return the same result.
         **kwargs: The task's keyword arguments.
@@ -128,7 +128,7 @@ def run_handler(
     handler's exception is raised.
 
     Args:
-        handler: A function `(lease, context)`, or a worker whose handlers to use. Its store is not opened.
+        handler: A function `(lease, context)`, or a `Worker`. Only the worker's handlers are used.
         brief: The task's input: a dict, a dataclass or a model.
         kind: The task's kind.
         approvals: The answers to give when the task waits for input: a list, a dict or a function.
@@ -137,7 +137,8 @@ def run_handler(
         The output as `result`, with the questions, cost and elapsed time.
 
     Raises:
-        AssertionError: A `Park` has no valid input, a kind has no handler, or the task never ends.
+        AssertionError: `approvals` has no valid answer to a question, a task's kind has no handler, or the
+            task never ends.
 
     Example:
         assert run_handler(count, {"text": "one two"}).result == {"words": 2}

@@ -79,7 +79,7 @@ class Simulation:
         """Run `worker` until the task `task_id` has ended, and return what happened.
 
         If the task succeeds, the tasks that it enqueued run too, then those that they enqueued, for up to
-        `follow_up_rounds` generations. The worker must have this object as its listener.
+        `follow_up_rounds` generations. Create the worker with `listener=` set to this simulation.
         """
         self._awaited, rounds = [task_id], iter(range(follow_up_rounds))
 
@@ -133,9 +133,10 @@ class Simulation:
         return [task for task in self._tasks(None) if task.parent_id is None and task.task_id != task_id]
 
     async def _advance(self) -> bool:
-        """Process the last attempt's report, or advance the clock if the last claim found no task.
+        """Move the simulation forward before the worker's next claim.
 
-        Return True once all the tasks that the test is waiting for have ended.
+        If an attempt has just ended, handle its outcome. If the worker found no task to run, advance the
+        clock. Return True once all the tasks that the test is waiting for have ended.
         """
         report, self._report = self._report, None
         if report is not None:
@@ -176,10 +177,9 @@ class Simulation:
         self._pauses[lease.task_id] += 1
         if self._pauses[lease.task_id] >= PAUSES_IN_A_ROW_MAX:
             raise AssertionError(
-                f"task {lease.kind} raised {type(error).__name__} {PAUSES_IN_A_ROW_MAX} times in a row. An "
-                "exception listed in pause_on does not use up retries, so a worker would retry forever. "
-                "Let the failing step or its fake succeed eventually, for example with "
-                "Mock(side_effect=[error, result])"
+                f"task {lease.kind} raised {type(error).__name__} {PAUSES_IN_A_ROW_MAX} times in a row. That "
+                "exception is in a limit's `pause_on`, so the task would be retried forever. Make the "
+                "failing call succeed eventually, for example with Mock(side_effect=[error, result])"
             ) from error
 
     def _new_entries(self, task_id: str) -> Iterator[models.Step]:
@@ -212,8 +212,8 @@ class Simulation:
         next_us = min((time_us for time_us in times_us if time_us > now_us), default=None)
         if next_us is None:
             raise AssertionError(
-                "the task cannot end, because it waits for something outside the test: no task can start, "
-                "and no sleep, retry or timeout is pending"
+                "the task is stuck, and advancing the test's clock would not help. Check whether it waits "
+                "for a task or an answer that the test never provides"
             )
         self._world.now_us = next_us
         self._world.elapsed_us += next_us - now_us

@@ -1,6 +1,6 @@
 """Transcripts: the prompts, messages, commands and output of each attempt at a task.
 
-An attempt's entries are numbered, so a retried append adds nothing.
+An attempt's entries are numbered. Numbers that are already stored are skipped, so an append is safe to retry.
 
 Why: docs/decisions/swarm.md#transcripts
 """

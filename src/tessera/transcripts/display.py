@@ -18,8 +18,8 @@ class Block(NamedTuple):
     Attributes:
         entry: The stored entry.
         text: The entry's text, without control characters.
-        about: A label for the step or command that produced the entry. Empty if the entries above
-            already show which one it is.
+        about: A label for the step or command that produced the entry. Empty if the label would only
+            repeat what is shown above.
         continues: True if the text continues the previous entry, as in streamed output.
     """
 

@@ -40,7 +40,7 @@ def append_transcript(
     number, used = (end.number, end.used) if end.attempt == task.attempts else (0, 0)
     if request.first_number > number + 1:
         raise InvalidRequest(
-            f"first_number: would leave a gap in the transcript; the attempt's next entry has the number "
+            f"first_number: would leave a gap in the transcript; the next entry must have the number "
             f"{number + 1}"
         )
     rows = []
@@ -53,7 +53,7 @@ def append_transcript(
         rows.append(TranscriptRow(*counters, entry.exit_code, entry.kind, entry.label, entry.text))
     if position > limits.INTEGER_MAX:
         raise InvalidRequest(
-            "omitted_bytes: the transcript's total size, including omitted text, would exceed "
+            "omitted_bytes: too large; the transcript's stored and skipped text together would exceed "
             f"{limits.INTEGER_MAX:,} bytes"
         )
     runtime.reach("append_transcript.read")

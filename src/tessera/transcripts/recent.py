@@ -29,7 +29,7 @@ class Recent(NamedTuple):
 def recent(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> list[Recent]:
     """Return the latest transcript entries of a task and of its follow-up tasks, oldest task first.
 
-    A follow-up task is a retry, a merge of the agent's work, or a round of changes that a review requested.
+    Follow-up tasks retry the task, merge its Git branch, or make the changes that a review requested.
     """
 
     def lookup(task_id: str, follow: bool) -> TaskView:

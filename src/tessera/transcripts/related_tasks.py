@@ -1,11 +1,10 @@
-"""Find the tasks that a swarm creates to carry out one task added by the user.
+"""Find the follow-up tasks that a swarm creates for one task added by the user.
 
-These are its requeues, its merge tasks ("landings") and its rework tasks, which return the branch to the
-agent for changes. The ids of merge and rework tasks derive from an earlier task's id:
+Follow-ups are requeues, and tasks whose ids derive from an earlier task's id:
 
-- `land:ID` merges the agent's branch.
+- `land:ID` merges the agent's branch. This is called a "landing".
 - `tick:ID` ticks off the task in its plan file.
-- `againN:ID` is the Nth rework task.
+- `againN:ID` returns the branch to the agent for the Nth round of changes ("rework").
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ class Step(NamedTuple):
 
 
 def derived_id(prefix: str, task_id: str) -> str:
-    """Return the id of a merge or rework task, such as "land:ID".
+    """Return the id of a follow-up task, such as "land:ID" for the task that merges ID's branch.
 
     If the result would be too long, `task_id` is replaced by its hash.
     """
@@ -53,8 +52,7 @@ def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
     The series starts with the task that the user added, followed by its retries, merge tasks and rounds of
     requested changes. Tasks that the caller cannot read are left out.
 
-    If all the returned tasks have ended, the list is final. This holds because a follow-up is enqueued before
-    its predecessor ends, and is looked up after the predecessor has been read.
+    If all the returned tasks have ended, the list is final.
     """
     own = lineage = _lineage(lookup, task_id)
     while lineage and (derived := _DERIVED.fullmatch(lineage[0].task_id)):
@@ -65,6 +63,8 @@ def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
         return []
     again = _DERIVED.fullmatch(lineage[0].task_id)  # the original task has been removed
     number, first = (int(again[1]), again[2]) if again and again[1] else (0, lineage[-1].task_id)
+    # A follow-up is enqueued before its predecessor ends. Reading the predecessor first therefore ensures
+    # that no follow-up of an ended task is missed.
     steps: list[Step] = []
     while lineage:
         steps += [Step("rework" if number else "task", task) for task in lineage]

@@ -24,8 +24,12 @@ class TranscriptRow(Row, frozen=True):
 class TranscriptEnd(Row, frozen=True):
     """The end of a task's transcript, where the next entry will be appended.
 
-    `position`, `attempt` and `number` describe the last entry. `used` is the number of bytes that the attempt
-    has appended, including trimmed entries and a fixed overhead per entry.
+    Attributes:
+        position: The byte offset of the end, counted across all attempts.
+        attempt: The attempt that wrote the last entry.
+        number: The last entry's number within that attempt.
+        used: The total bytes that the attempt has appended, plus a fixed overhead per entry. Deleting old
+            entries does not reduce it.
     """
 
     position: int

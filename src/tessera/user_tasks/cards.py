@@ -34,8 +34,10 @@ class Dependency(Struct, frozen=True):
 class Card(Struct, frozen=True):
     """The summary of one user-added task on the swarm's kanban board.
 
-    `task_id` is the id of the original task. `last_id` is the id of the task that decides the card's column:
-    the latest follow-up, such as a retry or a merge, or else the original task.
+    Attributes:
+        task_id: The id of the original task.
+        last_id: The id of the latest task for this work, such as a retry or the task that merges the branch.
+            That task decides the card's column.
     """
 
     task_id: str

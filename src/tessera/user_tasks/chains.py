@@ -65,8 +65,10 @@ M = TypeVar("M", bound=Member)
 class Chain(Generic[M]):
     """A task that the user added, together with its follow-up tasks.
 
-    `tasks` holds the agent's tasks, including retries and requested changes. `landings` holds the merge
-    tasks. `status` does not show whether the task is blocked; callers must check that separately.
+    Attributes:
+        tasks: The original task, its retries, and the tasks that make requested changes.
+        landings: The tasks that merge the resulting branch.
+        status: The status of the work as a whole. It is never `BLOCKED` here; callers determine that.
     """
 
     tasks: list[M]  # the original, its requeues and its send-backs
@@ -78,11 +80,11 @@ class Chain(Generic[M]):
 
 @dataclass(frozen=True)
 class Snapshot(Generic[M]):
-    """A swarm's tasks at one moment, from which the status of each user-added task is computed.
+    """A swarm's tasks at one moment, used to compute the status of each task that the user added.
 
     Attributes:
         members: The agents' tasks and the merge tasks, by id. Each queue's tasks are in order of creation.
-        outcomes: The outputs of finished merge tasks, by id. A merge that is not listed counts as successful.
+        outcomes: The outputs of merge tasks, by id. A merge task that is done but not listed has succeeded.
         unresolved: The ids of the failed tasks that still need the user's attention.
         replaced: The ids of the tasks that were superseded because the user edited the plan file.
     """
@@ -109,9 +111,9 @@ class Snapshot(Generic[M]):
         return list(found.values())
 
     def _follow(self, chain: Chain[M], task: M) -> tuple[Status, str]:
-        """Add `task` to `chain`, followed by the tasks that retry it, merge it or revise it.
+        """Add `task` to `chain`, along with the follow-up tasks that retry it, or merge or fix its branch.
 
-        Return the overall status of the work and, if it failed, the reason.
+        Return the chain's status and, if it failed, the reason.
         """
         task = chain.last = self._latest(task, chain.tasks)
         if task.state != "done":

@@ -25,9 +25,9 @@ _NO_SERIAL: Final = 2**53
 
 
 class Step(Struct, eq=False):
-    """One stored task behind a card on the kanban board: an agent's task or a merge task.
+    """A stored task that belongs to a card on the kanban board: an agent's task or a merge task.
 
-    This is unrelated to durable steps. `queue` and `state` are the names for the numeric codes in `row`.
+    This is unrelated to durable steps. `row` is the task's database row.
     """
 
     row: TaskRow
@@ -52,9 +52,10 @@ def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
 
 
 def by_serial(tx: Transaction, statement: str, steps: Iterable[Step], **params: Any) -> dict[int, Any]:
-    """Run a SQL statement for the tasks in `steps`, and return its rows by `serial` (internal task id).
+    """Run a SQL statement for several tasks, and return its rows by `serial` (internal task id).
 
-    The statement must return at most one row per task.
+    Each of `steps` wraps one task, and is not a durable step. The statement must return at most one row per
+    task.
     """
     serials = sorted({step.row.serial for step in steps})
     rows = tx.all(statement, serials=json_text(serials), **params) if serials else []

@@ -33,8 +33,8 @@ _KINDS: Final = {TAG + kind: kind for kind in Kind}
 def kind_in(text: str, schema: Any) -> Kind | None:
     """Return the kind of problem that a task's question reports, or None for an ordinary question.
 
-    A task that cannot continue, such as after a failed setup command, notifies the user by asking a question.
-    `text` is the question, and `schema` is its decoded answer schema.
+    Questions double as problem reports, such as "the setup command failed". `text` is the question, and
+    `schema` is the JSON Schema of its answer.
     """
     comment = schema.get("$comment") if isinstance(schema, dict) else None
     if isinstance(comment, str) and comment.startswith(TAG):
@@ -45,10 +45,10 @@ def kind_in(text: str, schema: Any) -> Kind | None:
 
 
 def subject_in(schema: Any) -> str:
-    """Return the subject of the problem that blocks a task, such as the id of a failed dependency.
+    """Return what a blocked task's question is about, such as the id of a failed dependency.
 
-    A blocked task asks the user a question, and tags the answer's JSON `schema` with a `$comment`. For the
-    comment "blocked:dependency t_123", the result is "t_123".
+    The value comes from the `$comment` of the question's answer `schema`. The comment "blocked:dependency
+    t_123" gives "t_123".
     """
     return str(schema["$comment"]).partition(" ")[2]
 

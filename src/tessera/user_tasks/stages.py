@@ -50,8 +50,8 @@ FINAL_STAGES: Final = frozenset(_FINAL.values())
 class Ask(Struct, frozen=True):
     """A task's open question.
 
-    Questions are also used to report that a task cannot continue, for example because its setup command
-    fails. `problem` is set only in that case.
+    `problem` is None for an ordinary question. It is set if the question reports why the task cannot
+    continue, such as a failed setup command.
     """
 
     question_id: str

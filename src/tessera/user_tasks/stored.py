@@ -86,7 +86,7 @@ class ReviewState(Struct, frozen=True):
 
 
 class Advance(Struct, frozen=True):
-    """The part of a merge task's checkpoint that is saved when it updates the target branch.
+    """Checkpoint data that a merge task saves when it updates the target branch.
 
     `check` is the command, such as a test suite, that the merged work passed.
     """
@@ -95,9 +95,10 @@ class Advance(Struct, frozen=True):
 
 
 class Checkpoint(Struct, frozen=True):
-    """The saved progress of an agent's task or a merge task.
+    """The saved progress of a task in a swarm.
 
-    An agent's task sets `program` and `model`. A merge task sets the other fields.
+    A task that runs an agent sets `program` and `model`. A task that merges the agent's branch sets `review`,
+    `pull_request` and `advance`.
     """
 
     program: str = ""

@@ -25,10 +25,13 @@ STEPS_MAX: Final = 5_000
 
 
 class AskDetails(Struct, frozen=True):
-    """A request for the details of some tasks of a workflow.
+    """A request for the titles and timelines of the workflow tasks that a page displays.
 
-    Titles are fetched for the tasks in `named`. Titles and timelines are fetched for the tasks in `timed`.
-    The tasks must come from a `Workflow` that was loaded for the same caller.
+    Permissions are not checked again, so the tasks must come from a `Workflow` loaded by the requesting user.
+
+    Attributes:
+        named: The tasks that need a title.
+        timed: The tasks that also need a timeline of their attempts and waits.
     """
 
     named: Sequence[Member]
@@ -36,9 +39,12 @@ class AskDetails(Struct, frozen=True):
 
 
 class Details(Struct, frozen=True):
-    """The titles, remarks and timelines (`phases`) of some tasks, keyed by internal task id.
+    """Display details for the tasks on a workflow page, keyed by internal task id.
 
-    A remark is a question, a cancellation reason or an error.
+    Attributes:
+        titles: Each task's title.
+        remarks: Each task's question, cancellation reason or error.
+        phases: Each task's timeline of attempts and waits.
     """
 
     titles: dict[int, str]
@@ -71,10 +77,10 @@ class History(Struct, frozen=True):
 
 
 def details(tx: Transaction, runtime: Runtime, caller: Caller, request: AskDetails) -> Details:
-    """Return the titles, timelines and remarks of the requested tasks.
+    """Return the titles, timelines and remarks (such as errors) of the requested tasks.
 
-    A remark is the task's question, error or cancellation reason. A caller with a tenant's API key gets no
-    titles, because a title can quote task input that the caller may not read.
+    An API key that is limited to one tenant gets no titles, because a title can quote task input that the key
+    may not read.
     """
     serials = sorted({member.serial for member in (*request.named, *request.timed)})
     remarks = tx.all("workflow_remarks", serials=json_text(serials))

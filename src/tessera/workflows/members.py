@@ -95,7 +95,7 @@ def counts(members: Iterable[Member]) -> dict[str, int]:
 def by_urgency(members: Iterable[Member]) -> list[Member]:
     """Sort tasks by how much attention they need.
 
-    Tasks whose own failure is a root cause come first, and finished tasks come last.
+    Tasks that failed on their own, and not because another task failed, come first. Finished tasks come last.
     """
     ranks = {state: rank for rank, state in enumerate(URGENCY)}
     return sorted(members, key=lambda member: -1 if member.is_cause else ranks[member.state])
@@ -139,7 +139,7 @@ def _connected(start: int, rows: list[MemberRow], links: Sequence[Link]) -> list
 
 
 def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Member]:
-    """Convert task rows to workflow members, and return them by `serial` (internal task id).
+    """Build a `Member` (a task in a workflow) from each row, keyed by `serial` (internal task id).
 
     A requeued task and its replacements share one `Member`, which has their combined cost.
     """
@@ -174,7 +174,7 @@ def _link(
 ) -> list[Member]:
     """Set each workflow task's `parent`, `children` and `dependencies`, and return the tasks.
 
-    If a parent was restarted with `from_scratch`, which discards its progress, its old children are left out.
+    Children from before a parent was restarted from scratch are left out.
     """
     kept = set()
     for row in rows:

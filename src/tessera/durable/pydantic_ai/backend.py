@@ -94,9 +94,9 @@ class StepBackend(JournalCallableOperationBackend[None]):
         if recorded["options"] != options and is_concurrent.get():
             raise CodeChanged(
                 context.task_id,
-                f"step {label!r} was recorded with different instructions, settings or output type. If the "
-                "task runs this agent several times concurrently, a replay may have mixed up the runs. "
-                "To prevent that, the runs must differ in their prompt or deps",
+                f"step {label!r} has different instructions, settings or output type than in an earlier "
+                "attempt. Concurrent runs of one agent must differ in their prompt or deps, or a replay can "
+                "mix them up",
             )
         record_durable_unit(executed=executed)
         return recorded["result"]
@@ -118,7 +118,7 @@ class StepBackend(JournalCallableOperationBackend[None]):
 class _WithParameters(CacheIdentity[Any]):
     """Adds an operation's parameters to the front of its Pydantic AI cache key.
 
-    `StepBackend.execute` needs the parameters, but Pydantic AI passes it only the cache key.
+    `StepBackend.execute` receives only the cache key, and this is how it gets the parameters.
     """
 
     wrapped: CacheIdentity[Any]

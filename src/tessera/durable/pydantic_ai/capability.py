@@ -93,16 +93,16 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         return conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
     def get_run_clock(self) -> None:
-        """Return None, so that Pydantic AI uses its default clock.
+        """Note which asyncio task or thread is starting the agent run, and return None (the default clock).
 
-        As a side effect, remember which asyncio task or thread started the agent run. `wrap_run` needs to
-        know, but runs in a different asyncio task.
+        The caller's identity shows whether agent runs are concurrent. It is captured in this hook because
+        Pydantic AI then moves the run to another asyncio task.
         """
         if self.in_durable_context:
             _caller.set(groups.calling_branch(task_context()))
 
     async def wrap_run(self, ctx: RunContext[AgentDepsT], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        """Run the agent, and record its steps as one group.
+        """Run the agent, keeping its recorded steps apart from those of other agent runs.
 
         If a task runs several agents, a replay tells the runs apart by their prompt, message history and
         `deps`.

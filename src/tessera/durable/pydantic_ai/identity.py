@@ -48,8 +48,8 @@ def stable(value: Any) -> Any:
 def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
     """Return the hash by which a replay recognises a model request or tool call in an agent run.
 
-    The hash covers the call's position in the run, not its content. A replay therefore reuses the recorded
-    result even if the content has changed, such as instructions that include today's date.
+    The hash covers the call's position in the run, not its content. For example, a replay still reuses the
+    recorded result if the instructions contain today's date and the date has changed.
     """
     identity: object
     match parameters:

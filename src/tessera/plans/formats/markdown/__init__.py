@@ -41,9 +41,10 @@ _NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
 
 
 def read(text: str, file: str, format: str | None = None) -> Plan:
-    """Return the plan in a text. `format` is one of `FORMATS`, and is detected by default.
+    """Parse the Markdown or plain-text plan in `text`.
 
-    Raise `InvalidRequest` if the text is a document without a list of tasks, or cannot be parsed.
+    `format` is one of `FORMATS`, and is detected by default. Raise `InvalidRequest` if `text` has no list of
+    tasks or cannot be parsed.
     """
     document = parse(text, file)
     name = format or next((name for name, (matches, _) in _READERS.items() if matches(document)), None)
@@ -65,7 +66,7 @@ def read(text: str, file: str, format: str | None = None) -> Plan:
 
 
 def _unordered_steps(document: Document, plan: Plan) -> Place | None:
-    """Detect a numbered list of tasks that has no dependencies to keep the tasks in order.
+    """Detect tasks that are numbered, as if they should run in order, but have no dependencies.
 
     Return the file and line of the first numbered task. Return None if fewer than two open tasks are
     numbered, or if any of them has a dependency.

@@ -18,7 +18,7 @@ _NOTES: Final = ("notes", "references", "links", "see also", "legend", "contents
 def matches(document: Document) -> bool:
     """Return True if the file is essentially a list, with at most 30 lines of other text.
 
-    The list may be inside an HTML comment.
+    A commented-out list counts too, although its items do not become tasks.
     """
     return (bool(document.entries) or document.has_commented_list) and len(
         _prose(document)

@@ -14,8 +14,8 @@ NAME: Final = "checklist"
 def matches(document: Document) -> bool:
     """Return True if the file has at least one open or checked checkbox.
 
-    Return False for a plain text file with one task per line, in which `[x]` only marks the finished lines.
-    Such a file belongs to the `lines` format.
+    Plain text with one task per line does not count, even if its finished lines start with `[x]`. The `lines`
+    format reads such files.
     """
     if all(entry.mark and not entry.marker for entry in document.boxes) and _has_plain_lines(document):
         return False

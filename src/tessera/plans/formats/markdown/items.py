@@ -112,10 +112,12 @@ def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | Non
 
 
 def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: bool = False) -> None:
-    """Tell the user about the plain bullets that were ignored because they have no checkbox.
+    """Add remarks to `document` about the bullets that were ignored because they have no checkbox.
 
-    The message is a warning if such bullets outnumber the tasks. Pass `has_notes` to suppress that warning
-    for formats in which plain bullets are normal. A bullet next to a checkbox always gets a warning.
+    A remark is a warning if the bullets look like forgotten tasks:
+
+    - They outnumber the tasks, and the format does not use bullets for notes (`has_notes`).
+    - A bullet is directly above or below a checkbox in the same list.
     """
     top = [entry for entry in document.entries if entry.parent is None and (entry.text or entry.lines)]
     ignored = [entry for entry in top if entry not in chosen]

@@ -18,8 +18,8 @@ _UNFINISHED: Final = ("-", "~")  # in progress, and queued
 def matches(document: Document) -> bool:
     """Return True if the file looks like a task list written by the Kiro IDE.
 
-    Most checkboxes must be numbered. The file must also be under `.kiro/`, be titled "Implementation Plan",
-    or have `_Requirements:` bullets.
+    Most checkboxes must be numbered. One more sign is required: a path under `.kiro/`, the title
+    "Implementation Plan", or `_Requirements:` bullets.
     """
     numbered = sum(bool(_NUMBER.match(entry.text)) for entry in document.boxes)
     return 2 * numbered > len(document.boxes) and (

@@ -77,9 +77,9 @@ def read(document: Document) -> Plan:
 def _is_heading(document: Document, section: Section) -> bool:
     """Return True if a section's title is really a heading, and not a task followed by a separator.
 
-    Markdown reads any line above `---` as a heading. This function accepts it as a heading only if the dashes
-    are about as long as the text. It also adds a note for the user to `document` when it accepts an
-    underlined heading.
+    Markdown reads any line above `---` as a heading. Here, the dashes must also be about as long as the
+    title. For an underlined heading, a remark in `document` tells the user that the line was not read as a
+    task.
     """
     if document.lines[section.line].lstrip(" >").startswith("#"):
         return True

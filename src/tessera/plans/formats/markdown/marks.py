@@ -41,7 +41,7 @@ def words(text: str) -> str:
 
 
 def of_box(mark: str) -> str | None:
-    """Return why a checkbox marked with the character `mark` gets no task, such as `DONE` for "x".
+    """Return the reason to skip an item whose checkbox contains `mark`, such as `DONE` for "x".
 
     Return None for an empty checkbox.
     """
@@ -61,7 +61,7 @@ def of_text(text: str) -> str | None:
 
 
 def of_heading(title: str) -> str | None:
-    """Return why the plan items under a heading such as "Done" or "Out of scope" get no task.
+    """Return the reason to skip the items under a heading, such as `DONE` for "Done".
 
     Return None for an ordinary heading.
     """
@@ -76,7 +76,7 @@ def of_heading(title: str) -> str | None:
 
 
 def of_status(status: str) -> str | None:
-    """Return why a plan item with this `status`, such as "done", gets no task.
+    """Return the reason to skip a plan item with this `status`, such as `DONE` for "done".
 
     Return None if the status is unknown or means that the item is still open.
     """

@@ -50,14 +50,14 @@ def read(document: Document) -> Plan:
 def _order_phases(phases: dict[tuple[str, ...], list[Item]]) -> list[Item]:
     """Make the items of each phase wait for the previous phase to finish.
 
-    This adds an "End of PHASE" marker for each phase, and returns the markers. Each marker waits for its
-    phase's items, and the next phase waits for the marker. The markers are not made the items' parents,
-    because that would change the items' task ids.
+    Return one new "End of PHASE" item for each phase. That item waits for the phase's items, and the next
+    phase waits for it.
     """
     ends: list[Item] = []
     for headings, members in phases.items():
         for item in members:
             item.after += ends[-1:]
+        # Not the items' parent: a task id is a hash that includes the parents, so the ids would change.
         end = Item(members[-1].place, f"End of {headings[-1]}", headings=headings, is_group=True)
         end.after += members
         ends.append(end)

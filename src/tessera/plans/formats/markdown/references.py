@@ -73,8 +73,8 @@ def _is_between(item: Item, first: str, last: str) -> bool:
 def link(document: Document, items: Sequence[Item]) -> None:
     """Add the dependencies written in each item's text, such as "depends on T002".
 
-    An unknown id is normally ignored with a warning. If it appears in the item's title and looks like the
-    file's other ids, it is probably mistyped. That dependency is kept, so that validation rejects the plan.
+    A dependency on an unknown id is ignored with a warning. The exception is a likely typo: an id in the
+    item's title that resembles the file's other ids. The plan is then rejected during validation.
     """
     index = Index(items)
     for item in items:

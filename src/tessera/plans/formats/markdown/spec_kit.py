@@ -68,9 +68,9 @@ def read(document: Document) -> Plan:
 
 
 def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Item]]:
-    """Create a group item for each phase, and make it the parent of the phase's top-level tasks.
+    """Create a parent item for each phase (a section such as "Phase 1: Setup") to group its tasks.
 
-    Returns a mapping from each group to its unfinished tasks.
+    Return a map from each parent item to its unfinished top-level tasks.
     """
     below = prose.following(document, found)
     sections: dict[Section, list[Item]] = defaultdict(list)
@@ -98,10 +98,10 @@ def _phases(document: Document, found: dict[Entry, Item]) -> dict[Item, list[Ite
 
 
 def _order_phases(phases: dict[Item, list[Item]]) -> dict[str, Item]:
-    """Make each phase wait for the earlier phases.
+    """Add dependencies so that the plan's phases (sections) run in order, except for user stories.
 
-    Consecutive phases that implement different user stories run concurrently. Return a map from each story's
-    number to its phase.
+    Consecutive phases for different user stories run concurrently. Return a map from each story's number to
+    its phase.
     """
     stories: dict[str, Item] = {}
     shared: list[Item] = []  # the latest phase that is not a story
@@ -175,9 +175,8 @@ def _task_order(text: str, index: references.Index) -> list[tuple[Item, Item]]:
 def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
     """Make each task of a phase wait for the previous task or batch of parallel (`[P]`) tasks.
 
-    If a parallel batch follows a very large batch, every task would need a dependency on every earlier one.
-    To avoid this, a placeholder item waits for the first batch, and the second batch waits for the
-    placeholder. Return the placeholders.
+    Return any placeholder items that were added. A placeholder stands for a very large batch, so that each
+    task in the next batch needs one dependency instead of many.
     """
     barriers: list[Item] = []
     before: list[Item] = []

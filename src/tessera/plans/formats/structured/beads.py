@@ -32,7 +32,7 @@ def matches(document: dict[str, Any]) -> bool:
 
 
 def read(documents: list[Any], file: str) -> Plan:
-    """Build a plan from beads issues.
+    """Build a plan from the issues of the beads issue tracker.
 
     If an id occurs twice, as it can after a Git merge, the most recently updated issue is used.
     """

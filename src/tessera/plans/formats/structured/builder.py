@@ -108,9 +108,9 @@ class Builder:
                 self.plan.remarks.append(Remark(item.place, f"the parent {entry.parent} is not in the file"))
 
     def _drop_links_to_parents(self, item: Item) -> None:
-        """Clean up `item.after`: remove duplicates, and links to the item's own ancestors.
+        """Remove duplicate dependencies from `item.after`, and dependencies on the item's ancestors.
 
-        A parent waits for its children, so such a link would form a cycle.
+        A parent waits for its children, so a child that depended on its parent would form a cycle.
         """
         ancestors = _ancestors(item)
         if not item.skipped and any(other in ancestors for other in item.after):
@@ -118,11 +118,10 @@ class Builder:
         item.after = [other for other in dict.fromkeys(item.after) if other not in ancestors]
 
     def _adjust_state(self, item: Item) -> None:
-        """Decide whether `item` gets a task, now that its parent and dependencies are known.
+        """Update whether `item` is skipped, now that its parent and dependencies are known.
 
-        An item with the status "blocked" normally gets no task. If the item has an unfinished dependency,
-        however, it gets a task that waits for the dependency. If an item's parent was cancelled, the item is
-        cancelled too.
+        - A "blocked" item with an unfinished dependency is not skipped, since its task will wait anyway.
+        - An open item whose parent was cancelled is skipped as cancelled.
         """
         if item.skipped == vocabulary.BLOCKED and any(
             isinstance(other, Item) and other.skipped not in (DONE, DROPPED) for other in item.after

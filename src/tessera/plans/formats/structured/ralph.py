@@ -42,7 +42,10 @@ def read(documents: list[Any], file: str) -> Plan:
     for document in objects(documents, Place(file, 1)):
         name = next((name for name in _STORIES if name in document), None)
         if name is None:
-            raise InvalidRequest(f"{document.place}: not a Ralph file: the array 'userStories' is missing")
+            raise InvalidRequest(
+                f"{document.place}: not a prd.json file of the Ralph agent loop: the array 'userStories' is "
+                "missing"
+            )
         headings = tuple(filter(None, [" ".join(document.text("project", "name").split())]))
         for story in sorted(document.records(name), key=lambda story: _rank(builder, story)):
             details = [field for field in story if field not in _NOT_TEXT]

@@ -78,9 +78,10 @@ def parse(text: str, file: str, *, is_required: bool) -> list[Any] | None:
 
 
 def beginning(head: str) -> list[Any]:
-    """Parse the first JSON document or array element in `head`, which may be truncated.
+    """Parse the first JSON document or array element in `head`, the beginning of a file.
 
-    Returns a list with that one value, or [] if `head` is not valid JSON.
+    A value that is cut off is completed by closing its open brackets. Return a list with that one value, or
+    [] if it still cannot be parsed.
     """
     closers: list[str] = []
     end = 0

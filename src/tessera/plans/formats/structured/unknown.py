@@ -77,10 +77,10 @@ def refuse_other_data(text: str, file: str, formats: Sequence[str]) -> None:
     if kind == "CSV":
         columns = ", ".join(filter(None, _header(lines)[2]))
         raise _error(
-            file, kind, formats, f"Its columns are {shortened(columns, 200)}. {_BATCH.format('row')}"
+            file, kind, formats, f"The file's columns are {shortened(columns, 200)}. {_BATCH.format('row')}"
         )
     if kind:
-        raise _error(file, kind, formats, "Write the tasks as a Markdown checklist")
+        raise _error(file, kind, formats, "Rewrite the file as a Markdown checklist")
 
 
 def _error(file: str, kind: str, formats: Sequence[str], hint: str) -> InvalidRequest:
