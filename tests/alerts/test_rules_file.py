@@ -44,7 +44,7 @@ MISTAKES = [
     ("30m", "half an hour", 16, "use seconds, or units such as 90s, 5m, 1h30m, 2d, or never"),
     ("22:00-07:00", "10pm-7am", 3, "expected a time range, such as 22:00-07:00"),
     ("Europe/Berlin", "Berlin", 2, "such as Europe/Berlin or UTC"),
-    ('time_zone = "Europe/Berlin"\n', "", 2, 'add one at the top, such as time_zone = "UTC"'),
+    ('time_zone = "Europe/Berlin"\n', "", 2, 'start the file with a line such as time_zone = "UTC"'),
     (f'secret = "{SECRET}"\n', "", 5, "a webhook needs a `secret`. Generate one with echo"),
     (SECRET, "hidden", 7, "Generate one with echo"),
     ("https://example", "example", 6, "expected https://HOST/PATH"),

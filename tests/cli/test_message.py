@@ -164,7 +164,7 @@ def test_count_requires_complete_coverage(message: MessageCli) -> None:
 
     (sent / "pending" / f"{hashlib.sha256(record).hexdigest()}.json").write_bytes(record)
     rejected = message("sent", "h.alice", "--count", code=1)
-    assert "while a send is running or interrupted (1 pending)" in rejected.stderr
+    assert "while sends are unfinished (1 running or interrupted)" in rejected.stderr
     assert "; 1 pending)\n" in message("sent", "h.alice").stdout
 
 

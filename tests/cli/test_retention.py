@@ -40,8 +40,11 @@ def test_a_proof_leads_to_a_root_that_was_published_earlier(cli, store) -> None:
         assert json.loads(Path("proof").read_text())["signed_root"] == Path("early").read_text()
         subprocess.run([sys.executable, "verify.py", "proof", "--root", "early"], check=True)
 
-    assert "use a later root" in cli("retention", "proof", "late-7", "--root", "early", code=1).stderr
-    for size, expected in ((298, "hash in that file does not match"), (900, "this store has (599)")):
+    assert (
+        "Use a root that was saved after"
+        in cli("retention", "proof", "late-7", "--root", "early", code=1).stderr
+    )
+    for size, expected in ((298, "--root file does not match"), (900, "exceeds the 599 entries")):
         Path("forged").write_text(Path("early").read_text().replace("\n299\n", f"\n{size}\n"))
         assert expected in cli("retention", "proof", "early-7", "--root", "forged", code=1).stderr
     cli("retention", "proof", "early-7", "--root", "verify.py", code=2)

@@ -97,8 +97,8 @@ def test_invalid_cell_is_rejected_with_its_location(cli, rows, why) -> None:
         ("queue,kind,kind\n", "column B (kind) and column C (kind) have the same name"),
         ("queue,kind,task id,Task_ID\n", "column C (task id) and column D (Task_ID) have the same name"),
         ('queue,kind\nq,"k"x\n', "row 2: "),
-        ("queue,kind,brief\nq,k,[]\n", "row 2, column C (brief): the brief must be a JSON object"),
-        ('queue,kind,brief,a\nq,k,"{""a"": 1}",2\n', "row 2: 'a' is both a column and a key in the `brief`"),
+        ("queue,kind,brief\nq,k,[]\n", "row 2, column C (brief): the task input must be a JSON object"),
+        ('queue,kind,brief,a\nq,k,"{""a"": 1}",2\n', "row 2: 'a' is set twice, in its own column and in"),
         (
             b"queue,kind,a\nq,k,gr\xfcn\n",
             "not UTF-8 in line 2: save the text as UTF-8, or specify its encoding, such as --encoding cp1252",

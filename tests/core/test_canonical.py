@@ -264,7 +264,10 @@ def test_size_counts_canonical_bytes(character: str, spelled: str) -> None:
     count, rest = divmod(MIB - 2, unit)
     exact = f'  "{spelled * count}{"x" * rest}"\n'.encode()
     assert len(canonical(exact, "output", MIB).encode()) == MIB
-    assert refused(exact.replace(b'"\n', b'x"\n')) == f"output: more than {MIB} bytes of canonical JSON"
+    assert (
+        refused(exact.replace(b'"\n', b'x"\n'))
+        == f"output: more than the maximum size of {MIB} bytes when encoded as JSON"
+    )
 
 
 def test_raw_and_bytes_are_one() -> None:

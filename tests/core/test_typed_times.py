@@ -51,7 +51,7 @@ def test_a_duration_is_read_as_it_is_typed(text: str, expected: float) -> None:
 )
 def test_what_is_doubtful_is_no_duration(text: str) -> None:
     """A malformed duration is rejected with a list of the accepted forms."""
-    with pytest.raises(ValueError, match="not a duration: seconds, or units such as 90s, 5m"):
+    with pytest.raises(ValueError, match="not a duration: expected seconds, or units such as 90s, 5m"):
         seconds(text)
 
 

@@ -146,7 +146,8 @@ def test_a_proof_is_checked_without_tessera(proved: Path, language: str) -> None
     assert run_verifier(proof, "--result", changed) == (
         1,
         run_verifier(proof)[1].splitlines()[0]
-        + "\nFAILED the result of t300 with token 1 matches no receipt\n",
+        + "\nFAILED the result of t300 (fencing token 1) matches no receipt in the proof: "
+        "the result was altered, or the proof is for another task\n",
     )
     changed.write_text(root.read_text().replace("\n599\n", "\n598\n"))
     assert run_verifier(proof, "--root", changed) == (

@@ -1,8 +1,8 @@
 """Stop chat services from interpreting users' text as Markdown or as mentions.
 
-Apprise escapes text only for services that it lists as HTML or Markdown, and it never disables mentions.
-Several services are listed as plain text but render Markdown anyway. There, `rm *.a *.b` would lose its
-asterisks and `@channel` would notify everyone. Messages to these services are therefore sent in code blocks.
+In a chat message, `rm *.a *.b` can lose its asterisks, and `@channel` can notify everyone. Apprise, the
+library that sends the alerts, never disables mentions, and it escapes Markdown only for some services. For
+the other services that render Markdown, messages are sent in code blocks.
 """
 
 from __future__ import annotations

@@ -96,8 +96,7 @@ def detect(
 
     Stalled queues are only checked if `check_stalled` is true.
 
-    When a store is polled for the first time, every open question can raise an alert, but tasks that are
-    already dead are ignored.
+    The first poll of a store reports questions that are still unanswered, but not tasks that failed earlier.
     """
     saved_place = tx.one("alerts_place")
     before = known.place
@@ -177,9 +176,10 @@ def _outcome(row: ClosedQuestion) -> str:
 def _new_deaths(
     tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, until: int
 ) -> list[AlertChange]:
-    """Return the alert changes for tasks that died between two event sequence numbers.
+    """Return new or updated alerts for tasks that have failed permanently.
 
-    The tasks are grouped by cause. Each group is added to the open alert for its cause, or gets a new alert.
+    `after` and `until` are the sequence numbers that bound the search of the event log. Failures with the
+    same cause share one alert.
     """
     dead_lettered = EVENT_NUMBER["dead_lettered"]
     rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)
@@ -237,8 +237,8 @@ def _resolved_deaths(tx: Transaction, alerts: list[AlertRow], changes: list[Aler
 def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
     """Return the time of each queue's latest activity, keyed by queue name.
 
-    Reads the event log up to the sequence number `place`. Events are skipped if they are older than the
-    longest `after` delay of any rule about stalled queues.
+    `place` is the sequence number of the last event to read. Only recent events are read: if `rules` report a
+    queue as stalled after 15 minutes, only the last 15 minutes matter.
     """
     lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
     if not lookback_us:

@@ -46,9 +46,8 @@ def message_about(
 ) -> Message:
     """Render the next message for an alert.
 
-    `sent_before` is the number of earlier attempts to send this alert that may have reached the channel. Set
-    `was_delivered` if one of those attempts is known to have succeeded. The message is then worded as a
-    reminder.
+    If `was_delivered` is true, the message is worded as a reminder. `sent_before` counts the earlier attempts
+    to send this alert, and appears only in the webhook payload.
     """
     details = details_of(alert)
     is_closing = alert.closed_at is not None

@@ -54,8 +54,8 @@ class Alert(Answer, frozen=True):
 class Alerts(Answer, frozen=True):
     """A page of open alerts, oldest first.
 
-    `is_watched` is true if a service is detecting and sending alerts. `next` is the cursor of the next page,
-    or null on the last page.
+    `is_watched` is true if `tessera serve` is currently detecting and sending alerts. `next` is the cursor of
+    the next page, or null on the last page.
     """
 
     alerts: list[Alert]

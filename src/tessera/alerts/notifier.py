@@ -226,10 +226,10 @@ class Notifier:
         return self._is_sender
 
     def _send_backlog(self, engine: AsyncEngine, channel: ChannelState, changed: asyncio.Event) -> None:
-        """Start as many deliveries as the channel allows.
+        """Start sending the alerts in `channel.backlog`, up to the channel's concurrency limit.
 
-        When a delivery ends, the next delivery starts without another poll. A poll reads every open alert, so
-        it is too expensive to repeat for each delivery.
+        Each finished send calls this method again, so the backlog drains without rereading alerts from the
+        store.
         """
 
         def on_done(task: asyncio.Task[None]) -> None:

@@ -66,8 +66,8 @@ class AlertMessageRow(Row, frozen=True):
 class UnalertedQuestion(Row, frozen=True):
     """An open question that has no alert yet.
 
-    If the task is waiting for the answer, `park` numbers that wait: 1 for the task's first wait, and so on.
-    Otherwise `park` is None.
+    `park` counts how many times the task has paused for input, including for this question. It is None if the
+    task is not waiting for the answer.
     """
 
     question_id: str
@@ -83,9 +83,9 @@ class UnalertedQuestion(Row, frozen=True):
 
 
 class ClosedQuestion(Row, frozen=True):
-    """A question that no longer needs an answer, although its alert is still open.
+    """An open alert about a question that no longer needs an answer.
 
-    `state` is the state of the task that the question is about.
+    `state` is the state of the question's task.
     """
 
     alert_id: str
@@ -105,10 +105,9 @@ class TaskDied(Row, frozen=True):
 
 
 class HandledAlertTask(Row, frozen=True):
-    """A dead task in an open alert that a user has already dealt with.
+    """A failed task that a user has requeued or dismissed since an alert reported it.
 
-    The user either requeued the task or dismissed it (chose not to retry it). `cancel_reason` is set if the
-    task was dismissed.
+    `cancel_reason` is set if the task was dismissed, which means that the user chose not to retry it.
     """
 
     alert_id: str

@@ -164,13 +164,17 @@ def _rules(file: str, document: dict[str, Any]) -> Rules:
     if isinstance(document.get("rules"), dict):
         raise _RulesError(("rules",), "start each rule with [[rules]], in double brackets")
     if not isinstance(document.get("channels", {}), dict):
-        raise _RulesError(("channels",), "each channel needs its own [channels.NAME] table")
+        raise _RulesError(
+            ("channels",), "`channels` is not a table: each channel needs its own [channels.NAME] table"
+        )
     for name, fields in document.get("channels", {}).items():
         if not isinstance(fields, dict):
             raise _RulesError(("channels", name), "each channel needs its own [channels.NAME] table")
     parsed = _converted(document, _File, ())
     if not parsed.rules:
-        raise _RulesError((), "no rules are defined: add a [[rules]] table with `when` and `tell`")
+        raise _RulesError(
+            (), 'no rules are defined: add a [[rules]] table, such as when = "dead" and tell = ["CHANNEL"]'
+        )
     if not parsed.channels:
         raise _RulesError(
             (), "no channels are defined: add a [channels.NAME] table with `webhook` or `apprise`"
@@ -182,7 +186,7 @@ def _rules(file: str, document: dict[str, Any]) -> Rules:
             return None
         if zone is None:
             raise _RulesError(
-                path, 'quiet hours need a time zone: add one at the top, such as time_zone = "UTC"'
+                path, 'quiet hours need a time zone: start the file with a line such as time_zone = "UTC"'
             )
         return _checked(path, lambda hours: daily_hours(hours, zone), text)
 
@@ -291,7 +295,7 @@ def _converted(fields: dict[str, Any], model: type[Schema], path: KeyPath) -> Sc
 def _steps(path: str) -> Iterator[str | int]:
     """Split a path from a validation error, such as `rules[0].when`, into keys and indexes.
 
-    Stops at the first index that is not a number.
+    A validation error shows a dictionary key as `[...]`. The key is unknown, so splitting stops there.
     """
     for part in path.replace("[", ".[").split("."):
         if part.startswith("["):

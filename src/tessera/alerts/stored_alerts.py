@@ -35,8 +35,8 @@ class Delivery(Struct, frozen=True):
 def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult) -> bool:
     """Save the new, updated and closed alerts that a poll of the store found.
 
-    Return False, and save nothing, if the poll's result is out of date. That happens when one of its alerts
-    has been closed since, or when another process has taken over the sending of alerts from `holder`.
+    `holder` identifies this process. Return False, and save nothing, if another process is now in charge of
+    alerts, or if an alert in `found` has been closed since the poll.
     """
     if not holds_role(tx, holder):
         return False
@@ -70,10 +70,10 @@ def begin_delivery(
 ) -> list[Delivery]:
     """Record an attempt to send the `wanted` alerts to a channel, and return the messages to send.
 
-    `seen` holds the delivery states that the caller read when it chose the alerts. An alert is skipped if its
-    delivery state has changed since then, or if the alert has been closed since then.
+    `holder` identifies this process. Nothing is returned if another process is now in charge of alerts.
 
-    Return an empty list if another process has taken over the sending of alerts from `holder`.
+    `seen` is the caller's snapshot of each alert's delivery state. An alert is skipped if it has been closed,
+    or its delivery state has changed, since that snapshot.
     """
     if not holds_role(tx, holder):
         return []

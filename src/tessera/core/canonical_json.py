@@ -124,7 +124,7 @@ def _canonical(raw: Raw | bytes, where: str, bytes_max: int, is_new_stack: bool 
 
 
 def _too_long(where: str, bytes_max: int) -> InvalidRequest:
-    return InvalidRequest(f"{where}: more than {bytes_max} bytes of canonical JSON")
+    return InvalidRequest(f"{where}: more than the maximum size of {bytes_max} bytes when encoded as JSON")
 
 
 def strict_json(value: object, where: str = "") -> bytes:
@@ -188,9 +188,8 @@ def ordered_json(value: object) -> bytes:
 def request_json(operation: str, fields: object) -> bytes:
     """Encode the request `fields` of an operation as JSON.
 
-    Keys are sorted, except for the operations `ask` and `park`. These two ask a person a question and may
-    include a JSON Schema for the answer. The web UI shows its input fields in the schema's order, so that
-    order is preserved.
+    Keys are sorted, except in `ask` and `park` requests. These may include a JSON Schema for a person's
+    answer, and the order of its keys sets the order of the form fields in the web UI.
     """
     return ordered_json(fields) if operation in ("ask", "park") else strict_json(fields)
 

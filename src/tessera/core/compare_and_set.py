@@ -13,6 +13,8 @@ def next_version(current: int | None, expected: int | None, what: str) -> int:
     if current != expected:
         state = "does not exist" if current is None else f"is at version {current}"
         raise VersionConflict(
-            f"the {what} {state}, which is not what the write expected", current_version=current
+            f"the {what} {state}, which does not match the write's expected version: "
+            "check its current state, then retry",
+            current_version=current,
         )
     return 1 if current is None else current + 1

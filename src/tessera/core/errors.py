@@ -12,9 +12,10 @@ from typing import Any, ClassVar
 class TesseraError(Exception):
     """An unexpected error occurred.
 
-    This is the base class of all Tessera errors, and its subclasses are in `tessera.errors`. It is raised
-    directly, with the code `internal`, for a bug or an unexpected failure. The request may have taken effect,
-    so retry it with the same idempotency key. If the error persists, check the service's log.
+    This is the base class of all errors in `tessera.errors`.
+
+    A plain `TesseraError` (code `internal`) means a bug or an unexpected failure. The failed call may have
+    taken effect, so retry it with the same idempotency key. If the error persists, check the service's log.
 
     Attributes:
         code: A stable identifier for the type of error, such as `not_found`.
@@ -189,8 +190,8 @@ class RangeNotSatisfiable(TesseraError):
 class RateLimited(TesseraError):
     """A rate limit was exceeded, or too many claims are waiting.
 
-    The service raises this when it is overloaded with claims, when an API key exceeds its claim quota, or
-    after too many invalid keys. Wait `retry_after` seconds, then retry.
+    A claim is a worker's request for a task. The service raises this error when it is overloaded with claims,
+    when an API key claims too often, or after too many invalid keys. Wait `retry_after` seconds, then retry.
     """
 
     code, status, title, definite = "rate_limited", 429, "Rate limited", True

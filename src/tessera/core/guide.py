@@ -23,7 +23,7 @@ def text() -> str:
 
 
 def skill(name: str) -> str:
-    """Return the worker guide as the text of a SKILL.md file for a skill called `name`.
+    """Return Tessera's usage guide for agents as a SKILL.md file, for a skill called `name`.
 
     Agent programs read the front matter at startup and load the rest on demand.
     """

@@ -38,10 +38,10 @@ def edited(text: str, after: Any) -> str:
 
 
 def _edit_once(text: str, at: int, before: Any, after: Any) -> str:
-    """Fix the first difference between `before` and `after` in `text`, and return the new text.
+    """Return the JSON `text` with one value added, removed or replaced.
 
-    `before` is the JSON value at offset `at`, and `after` is the value that it should become. Each call adds,
-    removes or replaces a single value.
+    `before` is the value that `text` currently has at offset `at`, and `after` is the desired value. Only
+    their first difference is applied, so call this repeatedly until they match.
     """
     if not isinstance(before, dict | list) or type(before) is not type(after):
         return text[:at] + json.dumps(after, ensure_ascii=False) + text[_decode(text, at)[1] :]

@@ -14,8 +14,9 @@ def encode_with_models(fields: Any) -> bytes:
     """Encode a request as JSON, converting typed values such as dataclasses to plain JSON.
 
     Dataclasses, msgspec structs, Pydantic models, dates, times, UUIDs, decimals and enums are converted.
-    Sets, bytes and non-string keys are allowed only inside a dataclass, struct or model. Elsewhere they are
-    rejected, because they would be read back as a different type.
+
+    JSON cannot represent sets, bytes or non-string keys. These are allowed only inside a dataclass, struct or
+    model, whose field types say how to restore them.
 
     Raises:
         InvalidRequest: A value cannot be stored as JSON.

@@ -99,7 +99,7 @@ def decode(document: bytes, model: type[AnyModel], elsewhere: Collection[str] = 
 def convert(fields: dict[str, str], model: type[AnyModel]) -> AnyModel:
     """Build a request from path and query parameters. Raises `InvalidRequest` naming the invalid field.
 
-    An empty `after` means the first page, even for lists with numeric cursors.
+    An empty pagination cursor (`?after=`) is ignored, so it selects the first page.
     """
     if fields.get("after") == "":
         fields = {name: value for name, value in fields.items() if name != "after"}
@@ -124,9 +124,10 @@ def raw(text: str | None) -> Raw:
 def _sanitize(value: Any) -> Any:
     """Remove U+0000 and U+FDD0 from a request's strings, so that every database engine stores the same text.
 
-    PostgreSQL cannot store U+0000, and Tessera reserves U+FDD0 to mark migrated text that contained it. The
-    characters are removed rather than rejected, because a failure report can quote program output that
-    contains U+0000. Embedded JSON documents are left unchanged, since they hold U+0000 as an escape sequence.
+    PostgreSQL cannot store U+0000, and U+FDD0 is reserved for Tessera's internal use. The characters are
+    removed rather than rejected, because a task's error message may quote program output that contains them.
+
+    Embedded JSON documents are left unchanged, since they hold U+0000 as an escape sequence.
     """
     if isinstance(value, str):
         clean = value.translate(_STRIPPED_CHARACTERS)
@@ -153,7 +154,10 @@ class Nothing(Model, frozen=True):
 
 
 class ListNames(Model, frozen=True):
-    """A request for a page of names or ids, in byte order. `after` is the last entry of the previous page."""
+    """A request for one page of a listing, such as the queues or the schedules.
+
+    Entries are sorted by name or id, in byte order. `after` is the last name or id of the previous page.
+    """
 
     limit: Limit = limits.PAGE_DEFAULT
     after: Prefix | None = None

@@ -1,7 +1,7 @@
 """Regular expressions for identifiers, and the fixed names of permissions and event types.
 
-The database stores each entry of `EFFECT_CLASSES` and `EVENT_TYPES` as its index. Add new entries at the end,
-and never reorder them.
+The database stores each entry of `EFFECT_CLASSES` and `EVENT_TYPES` as a number: its position in the
+sequence. Add new entries at the end, and never reorder them.
 """
 
 from typing import Final

@@ -26,7 +26,7 @@ class InvalidValue(ValueError):
 
     Attributes:
         reason: What is wrong with the value.
-        path: Where it is inside the whole value, such as `.docs[2].text`. Empty for the value itself.
+        path: The location of the invalid value, such as `.docs[2].text`. Empty at the top level.
     """
 
     def __init__(self, reason: str, path: str = "") -> None:
@@ -62,7 +62,8 @@ def plain_json(value: object, *, aliases: bool = True) -> Any:
         aliases: Whether Pydantic fields are written under their aliases.
 
     Raises:
-        InvalidValue: The value contains another type, a secret, NaN, infinity or a circular reference.
+        InvalidValue: The value contains an unsupported type, a masked secret (such as a Pydantic
+            `SecretStr`), NaN, infinity or a circular reference.
     """
     try:
         return _plain(value, aliases)
@@ -198,13 +199,13 @@ def _pydantic(value: Any, aliases: bool) -> Any:
 def _reject_masked_secrets(value: Any, text: str) -> None:
     """Raise `InvalidValue` if serializing `value` masked a secret, such as a Pydantic `SecretStr`.
 
-    `text` is the serialized form. Pydantic writes asterisks in place of a secret, so the task would silently
-    receive the wrong value.
+    `text` is the serialized form of `value`. Pydantic writes asterisks in place of a secret, so storing
+    `text` would silently lose the real value.
     """
     if hasattr(value, "get_secret_value") and repr(value.get_secret_value()) not in text:
         raise InvalidValue(
-            f"a {type(value).__name__} is masked when serialized, so it would be stored as asterisks. "
-            "Read secrets inside the task instead"
+            f"cannot store a secret ({type(value).__name__}), because it would be saved as asterisks. "
+            "Have the task load the secret itself, for example from an environment variable"
         )
     members = value if isinstance(value, Mapping) else fields_of(value)
     if members is None and isinstance(value, list | tuple | set | frozenset):

@@ -1,8 +1,7 @@
 """Record and look up the URL at which this user's `tessera serve` is serving a store.
 
-The service writes its URL to a file, and holds a lock on that file while it runs. An unlocked file is
-ignored, because its service has exited. Otherwise a sign-in link could lead to another program that now
-listens on the same port.
+The service writes its URL to a file, and holds a lock on that file while it runs. An unlocked file is stale
+and is ignored. Another program may be using that port by now, and must not be sent the user's sign-in link.
 """
 
 from __future__ import annotations

@@ -28,8 +28,8 @@ class Settings(Struct, frozen=True):
     """The service's settings. An unset or empty environment variable selects the default.
 
     Attributes:
-        store: The store: a file, a database (`postgresql://…`, `d1://…`) or, for other commands than `tessera
-            serve`, a service's URL.
+        store: The store's file path or database URL (`postgresql://…`, `d1://…`). Commands other than
+            `tessera serve` also accept the URL of a service.
         host: The address to listen on.
         port: The port to listen on; 0 picks a free one.
         edge_secret: A secret that your proxy must send in the header `x-edge-auth`.

@@ -45,8 +45,8 @@ def default_store_path(path: str) -> str:
     Look in the current directory first. Inside a git repository that has a `swarm.toml`, look next in the
     repository's root, and then in `.git/tessera`.
 
-    A swarm's store is kept in `.git/tessera`. The root has only a symbolic link to it, which `git clean` can
-    delete.
+    `tessera up` keeps its store in `.git/tessera` and links to it from the root. The last lookup finds the
+    store even if `git clean` has deleted that link.
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
@@ -68,8 +68,8 @@ def file_of(url: Where | None) -> str:
         )
     if is_database(resolve_store_url(url)):
         raise InvalidRequest(
-            "this operation needs a SQLite store: to copy a PostgreSQL store, use pg_dump and pg_restore, "
-            "then run `tessera new-epoch` on the copy to invalidate its old leases"
+            "this operation needs a SQLite store, but the store is on PostgreSQL. For backups, use pg_dump "
+            "and pg_restore. After restoring, run `tessera new-epoch` to invalidate old leases"
         )
     if resolve_store_url(url).startswith(TASK_SCHEME):
         raise InvalidRequest(
@@ -77,7 +77,7 @@ def file_of(url: Where | None) -> str:
             "ask the user to run it outside the sandbox"
         )
     if is_d1(resolve_store_url(url)):
-        raise InvalidRequest("this operation needs a SQLite file and is not available on D1")
+        raise InvalidRequest("this operation needs a SQLite file, but the store is on Cloudflare D1")
     return path_of(resolve_store_url(url))
 
 
@@ -91,7 +91,8 @@ def path_of(url: str) -> str:
     path = _file_path(url)
     if path == ":memory:" or "\0" in path:
         raise InvalidRequest(
-            "the store must be a file on disk (in tests, use tessera.testing.temporary_store)"
+            "a SQLite store must be a file on disk, not :memory: or a path with a NUL character "
+            "(in tests, use tessera.testing.temporary_store)"
         )
     return os.path.realpath(path)
 

@@ -1,6 +1,6 @@
 """Decode user-supplied text files, detecting their encoding and dropping the byte order mark.
 
-The module also has `setting`, which cleans up the value of an environment variable from a `.env` file.
+The `setting()` function also strips whitespace and quotes from an environment variable's value.
 """
 
 from __future__ import annotations
@@ -141,7 +141,7 @@ class TextReader:
                 partial.append(rest)
                 rest, length = "", length + len(rest)
             if length > _LINE_CHARS_MAX:
-                raise TooLong(f"more than {_LINE_CHARS_MAX:,} characters in line {self._line}")
+                raise TooLong(f"line {self._line} is too long: more than {_LINE_CHARS_MAX:,} characters")
         if last := "".join([*partial, rest]):
             yield last
 

@@ -45,7 +45,7 @@ def seconds(text: str) -> float:
             break
         total, end, smallest = total + float(part[1]) * unit, part.end(), unit
     if not end or end < len(text):
-        raise ValueError(f"not a duration: {DURATIONS}")
+        raise ValueError(f"not a duration: expected {DURATIONS}")
     return total
 
 
@@ -83,12 +83,16 @@ def _unix_time(text: str, now_ms: int, *, any_integer: bool) -> int:
     if _COMPACT_TIME.fullmatch(text) and abs(found - now_ms) > _YEAR_MS:
         time = ":".join((text[8:10], text[10:12] or "00", text[12:])).rstrip(":")
         raise ValueError(
-            f"ambiguous number: if it is a date and time, write '{text[:4]}-{text[4:6]}-{text[6:8]} {time}'"
+            "the number could be a Unix time or a date: for a date, "
+            f"write '{text[:4]}-{text[4:6]}-{text[6:8]} {time}'"
         )
     if found == 0 or _MILLISECONDS_FROM <= found < _YEAR_10000_MS or (any_integer and text.isdigit()):
         return int(found)
     if 0 < found < _MILLISECONDS_FROM:
         raise ValueError(
-            f"ambiguous number: add a unit ({text}s means {text} seconds ago), or write a date (2026-12-24)"
+            "the number could be a Unix time or a duration: "
+            f"add a unit ({text}s means {text} seconds ago), or write a date (2026-12-24)"
         )
-    raise ValueError(f"not a valid time: expected {INSTANTS} in seconds or milliseconds")
+    raise ValueError(
+        "not a valid time: the number is out of range for a Unix time in seconds or milliseconds"
+    )

@@ -39,8 +39,8 @@ class Tree:
     def add(self, entry: bytes) -> Iterator[tuple[int, int, bytes]]:
         """Append a leaf to the Merkle tree, and yield the inner nodes that the caller should store.
 
-        Each node is `(level, index, hash)`. Only nodes that cover 256 leaves, 65,536 leaves and so on are
-        yielded.
+        Each node is `(level, index, hash)`. To save space, a node is yielded only if the number of leaves
+        below it is a power of 256.
         """
         digest, height = leaf_hash(entry), 0
         while self.size >> height & 1:

@@ -15,14 +15,14 @@ Days = Annotated[float, Meta(ge=RETENTION_DAYS_MIN, le=RETENTION_DAYS_MAX)]
 
 
 class SetRetention(Model, frozen=True):
-    """A request to set a retention period.
+    """A request to set how long one type of data is kept.
 
-    `what` is the type of data, such as `tasks`. `name` says where the data is, such as the queue `builds`.
-    For `items`, `records` and `objects`, it names a feed, a record store and a bucket respectively. Use `*`
-    to set the default for that type of data.
+    `what` is the type of data, such as `tasks`. `days` is the retention period, or null to keep the data
+    forever.
 
-    If `days` is null, the data is kept forever. Transcripts are kept for 30 days unless a period is set for
-    them.
+    `name` is the queue, feed, record store or bucket that holds the data, such as the queue `builds`. Use `*`
+    to set the default for that type of data. The initial default is 30 days for transcripts, and forever for
+    everything else.
     """
 
     what: What
@@ -52,14 +52,14 @@ class Term(Answer, frozen=True):
 
 
 class Retention(Answer, frozen=True):
-    """All retention periods, and a signed summary of the tasks that have been removed.
+    """The store's retention settings and status.
 
-    `transcript_terms` lists the retention periods for transcripts, and `terms` lists all other periods. The
-    lists are separate because older clients reject transcript periods in `terms`.
+    `transcript_terms` lists the retention periods for transcripts, and `terms` lists all other retention
+    periods. The lists are separate for compatibility with older clients.
 
-    When a task is removed, its receipts (hashes of its results) are kept in a Merkle tree. `receipts` counts
-    them. `signed_root` is the tree's signed root hash, and `public_key` verifies the signature. Both are null
-    while the tree is empty.
+    When a task is removed, the hashes of its results are kept in a Merkle tree. `receipts` counts the tree's
+    entries. `signed_root` is the tree's signed root hash, and `public_key` verifies the signature. Both are
+    null while the tree is empty.
     """
 
     terms: list[Term]
@@ -101,11 +101,12 @@ class RemovedRef(Model, frozen=True):
 
 
 class KeptReceipt(Answer, frozen=True):
-    """A receipt that was kept after its task was removed, with its Merkle proof.
+    """The hash of a removed task's result, with a proof that the hash has not changed.
 
-    `sha256` is the hash of the submitted result. It is null if the entry only records how the task ended, for
-    example by cancellation. `leaf` is the entry's index in the signed Merkle tree, and `proof` lists the
-    hashes on the path from there to the root.
+    `sha256` is the hash. It is null if the task ended without a result, for example by cancellation.
+
+    The store keeps these receipts in a signed Merkle tree. `leaf` is this receipt's index in the tree, and
+    `proof` lists the hashes needed to recompute the tree's root.
     """
 
     fencing_token: int
@@ -119,7 +120,8 @@ class KeptReceipt(Answer, frozen=True):
 class RemovedTaskView(Answer, frozen=True):
     """What remains of a task after retention has deleted it.
 
-    `receipts` holds the hashes of the task's results. Use `signed_root` and `public_key` to verify them.
+    `receipts` holds the hashes of the task's results. Each comes with a proof that it belongs to the Merkle
+    tree whose root hash is in `signed_root`. `public_key` verifies that root's signature.
     """
 
     task_id: str

@@ -62,10 +62,11 @@ class NeededTasks:
         return needed
 
     def resolves_remaining_task(self, serial: int, removed: Collection[int]) -> bool:
-        """Return True if deleting this task would make an earlier task look as if it was never retried.
+        """Return True if task `serial` must be kept as evidence that an earlier task was retried.
 
-        For example, task A died and was requeued as B. B must be kept for as long as A is, because B is the
-        only evidence of the retry. `removed` holds the serials (row ids) of the tasks that are being deleted.
+        For example, task A failed and was requeued as task B. If only B were deleted, A would look like an
+        unresolved failure. `removed` holds the row ids of the tasks that are being deleted, which need no
+        such evidence.
         """
         members = self.lineages.members(serial)
         last = max((member.serial for member in members if member.state != CANCELLED), default=None)
@@ -74,10 +75,9 @@ class NeededTasks:
         )
 
     def _may_run(self, waiter: WaiterRow) -> bool:
-        """Return True if a group of waiting tasks may still run, and so may need their inputs.
+        """Return True if the tasks summarized by `waiter` may still need the output of a dependency.
 
-        `waiter` is one row that summarizes the group. The tasks may run if they are unfinished or can still
-        be requeued.
+        That is the case while they are unfinished, and after they end for as long as they can be requeued.
         """
         if waiter.state not in ENDED or waiter.updated_at > self._sweep.cutoff(self._tx.now):
             return True

@@ -141,10 +141,10 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
 def _save_progress(
     tx: Transaction, sweep: Sweep, page: list[VersionRange], selected: list[VersionRange]
 ) -> int:
-    """Record where the cleanup of old versions should resume. Return the number of versions removed.
+    """Save the scan's position after deleting old versions, and return how many were deleted.
 
-    `page` lists the records or objects that were just examined, and `selected` those that lost versions. The
-    cleanup resumes at the last one in `selected`, which may have more versions to remove.
+    `page` lists the records or objects that were examined, and `selected` those whose old versions were
+    deleted. One transaction may not finish a page, so the scan resumes at the last entry of `selected`.
     """
     number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
     if selected:

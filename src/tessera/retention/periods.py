@@ -29,8 +29,8 @@ _FOREVER_SECONDS: Final = (RETENTION_DAYS_MAX + 1) * DAY_SECONDS
 def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: SetRetention) -> Term:
     """Set the retention period for one type of data, or keep that data forever.
 
-    Data older than the period is then removed in the background. Use `expired` to preview how much would be
-    removed.
+    Data older than the period is then removed in the background. Call the `expired` operation to preview how
+    much would be removed.
     """
     grants.require_admin(caller)
     _check_target(tx, caller, request.what, request.name)
@@ -59,7 +59,7 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
 
 
 def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Retention:
-    """List all retention periods, with the number of items that each has removed.
+    """List all retention periods, and how many expired items have been removed for each.
 
     When a task is removed, the hashes of its results are kept in a Merkle tree. The response includes that
     tree's signed root hash, which you can save to detect later tampering.
@@ -134,7 +134,7 @@ def _count(tx: Transaction, sweep: Sweep) -> ExpiredCount:
 def _removed_by_period(rows: list[SweepRow], periods: RetentionPeriods) -> dict[tuple[str, str], int]:
     """Return the number of items removed so far under each retention period.
 
-    A key is a data type and the name of a queue, feed, record store or bucket, as in `("tasks", "builds")`.
+    The dictionary's keys identify periods as `(data type, name)`, such as `("tasks", "builds")`.
     """
     totals: dict[tuple[str, str], int] = {}
     for row in rows:
@@ -146,7 +146,7 @@ def _removed_by_period(rows: list[SweepRow], periods: RetentionPeriods) -> dict[
 def _check_target(tx: Transaction, caller: Caller, what: str, name: str) -> None:
     """Raise an error if `name` is not an existing queue, feed, record store or bucket.
 
-    Otherwise a mistyped name would be accepted, and the data that should be removed would silently be kept.
+    This catches typos. A retention period that is set for a mistyped name would silently remove nothing.
     """
     if name == ALL:
         return
@@ -154,8 +154,8 @@ def _check_target(tx: Transaction, caller: Caller, what: str, name: str) -> None
         queue: QueueRow = get_queue(tx, caller, name)
         if queue.workspace_id is not None and what == "tasks":
             raise InvalidState(
-                "this queue belongs to a workspace (a tenant), so its tasks cannot be removed: "
-                "`tessera lite verify` needs them to audit which agent got each task"
+                "this queue's tasks must be kept forever: the queue belongs to a `tessera lite` workspace, "
+                "and `tessera lite verify` needs the tasks to audit which agent claimed each one"
             )
     elif what == "objects":
         require_bucket(tx, name)

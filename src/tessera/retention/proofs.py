@@ -1,6 +1,6 @@
-"""The `removed_task` operation, which proves what results a deleted task had.
+"""The `removed_task` operation, which returns the result hashes kept for a deleted task.
 
-It returns the task's receipts (hashes of its results), each with a Merkle inclusion proof.
+Each hash (receipt) comes with a Merkle inclusion proof, which shows that it has not changed.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     rows = removed_tasks.visible(tx, caller, request.task_id)
     if not rows:
         raise NotFound(
-            "no task with this id has been removed by retention, and proofs exist only for removed tasks"
+            "no removed task has this id: receipt proofs are available only after retention removes a task"
         )
     grants.require_queue_access(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")
@@ -38,14 +38,14 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     if request.size is not None:
         if request.size > log.size:
             raise NotFound(
-                f"size: your saved Merkle root covers more receipts than this store has ({log.size}). "
-                "Check that the root is from this store, and that the store is not an old copy"
+                f"size: exceeds the {log.size} entries in this store's log of removed tasks. If the size is "
+                "from a saved root, that root is from another store, or this store is an old copy"
             )
         rows = [row for row in rows if row.leaf < request.size]
         if not rows:
             raise NotFound(
-                "size: your saved Merkle root dates from before this task was removed, so it does not "
-                "cover the task: use a later root, or omit `size`"
+                "size: this task is not among the first `size` entries in the log of removed tasks. "
+                "Use a root that was saved after the task was removed, or omit `size`"
             )
         peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
         log = replace(log, size=request.size, peaks=peaks)

@@ -23,15 +23,16 @@ def problems(
 ) -> Iterator[tuple[str, str]]:
     """Yield the inconsistencies in the Merkle tree of receipts, including any mismatch with `roots`.
 
-    `roots` are signed roots that were saved earlier. Raises `InvalidRequest` if one of them was not signed by
-    this store. `on_progress` receives the number of leaves checked so far.
+    Each of `roots` is an earlier output of `tessera retention root` that the user saved. Raises
+    `InvalidRequest` if one of them was not signed by this store. `on_progress` receives the number of leaves
+    checked so far.
     """
     log: ReceiptLog | None = tx.one("receipt_log")
     if log is None:
         if roots:
             raise InvalidRequest(
-                "cannot check the signed root: this store has no Merkle tree of receipts, because "
-                "retention has not removed any tasks yet"
+                "cannot check the signed root: a root covers removed tasks, and this store has not removed "
+                "any. The root may be from another store, or this store may be an old copy"
             )
         return
     saved_roots = sorted(

@@ -73,9 +73,9 @@ class ReceiptWriter:
         sha256: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
-        """Append the receipt of a task's result to the Merkle tree.
+        """Add the hash of a task's result (`sha256`) to the tamper-evident log.
 
-        If the task ended without a result, the new leaf records its final state.
+        For a task that ended without a result, omit `sha256` to record only its final `state`.
         """
         key_hash = removed_tasks.key_hash(task_id, fencing_token, idempotency_key)
         self.add_kept(task_id, lane, fencing_token, state, at, sha256, key_hash, self._day)
@@ -91,11 +91,10 @@ class ReceiptWriter:
         key_hash: str | None,
         removed_on: int,
     ) -> None:
-        """Append a receipt (the hash of a task's result) that is already in its stored form.
+        """Add a log entry whose idempotency key is already hashed and whose removal day is known.
 
-        An import uses this to copy the receipts of tasks that another store has deleted. `key_hash` is the
-        hash of the result's idempotency key. `removed_on` is the day on which the task was deleted, in days
-        since 1970.
+        An import uses this to copy the entries of tasks that another store has deleted. `removed_on` is in
+        days since 1970.
         """
         leaf = self._tree.size
         if key_hash is not None:
@@ -135,13 +134,10 @@ class ReceiptWriter:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Remove duplicate idempotency keys from the buffer before it is written.
+        """Discard the unwritten idempotency key hashes that the database already contains.
 
-        A receipt is normally stored with a hash of the idempotency key that its result was submitted with. If
-        a removed task already has that hash, the new receipt is stored without its key.
-
-        An import can cause such a duplicate. An export holds only the hashes of removed tasks' keys, so the
-        import cannot compare them with the keys of this store's results.
+        The affected receipts are still written, but without a key. Such duplicates can occur after importing
+        data from another store.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}
@@ -164,7 +160,7 @@ def entry_of(row: LeafRow) -> bytes:
 
 
 def origin_of(tx: Transaction) -> str:
-    """Return the name of this store's Merkle tree. The name appears in every signed root.
+    """Return the name under which this store signs its Merkle tree of receipts.
 
     A store that is restored from a backup gets a new name. The original store's tree may have grown since the
     backup, and two different trees must not be signed under one name.

@@ -43,7 +43,8 @@ def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 def remove_next(tx: Transaction, runtime: Runtime) -> int:
     """Remove one page of expired data. The background expiry job (the reaper) calls this function.
 
-    Always returns 0, because the reaper counts tasks that changed state, and none do here.
+    The reaper expects the number of tasks that changed state. Removing data changes no task's state, so the
+    return value is always 0.
     """
     _remove_page(tx, runtime)
     return 0
@@ -55,17 +56,14 @@ def is_due(tx: Transaction) -> bool:
 
 
 def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
-    """Reset every scan for expired data, so that it starts again from the oldest data.
-
-    Always returns 1. The value is added to `tx.overdue_processed`, which is how `remove_expired` knows not to
-    reset the scans a second time.
-    """
+    """Reset every scan for expired data, so that it starts again from the oldest data. Return 1."""
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")
 
     if progress:
         tx.write("restart_retention")
     runtime.reach("remove_expired.written")
+    # The engine adds this to `tx.overdue_processed`. `remove_expired` resets the scans only while that is 0.
     return 1
 
 

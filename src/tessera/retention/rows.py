@@ -52,18 +52,17 @@ class EndedTask(Row, frozen=True):
 
 
 class WaiterRow(Row, frozen=True):
-    """A group of tasks that wait or waited for the same child task or dependency.
+    """A summary of the tasks that depend on the task with row id `serial`, or are its parent.
 
-    `serial` is the row id of that child task or dependency.
-
-    The tasks in a group have the same `queue`, `state` and `is_dismissed`. A dead task is dismissed when a
-    user marks it as needing no retry. `updated_at` is the last time that any task in the group changed.
+    Retention uses this to decide whether that task's output is still needed. There is one row for each
+    combination of `queue`, `state` and `is_dismissed`. `updated_at` is the latest change to any task in the
+    group.
     """
 
     serial: int
     queue: int
     state: int
-    is_dismissed: int
+    is_dismissed: int  # 1 if a user marked the dead tasks as needing no retry
     updated_at: int
 
 
@@ -111,10 +110,10 @@ class StepCount(Row, frozen=True):
 
 
 class Neighbour(Row, frozen=True):
-    """A task that stays in the store while retention deletes tasks that are related to it.
+    """A surviving task that is linked to tasks that retention is deleting.
 
-    `children`, `dependencies` and `dependents` count the deleted tasks of each type. `is_orphaned` is 1 if
-    this task is the retry (requeue) of a deleted task.
+    `children`, `dependencies` and `dependents` count how many of each this task loses. `is_orphaned` is 1 if
+    this task was created by requeuing one of the deleted tasks.
     """
 
     serial: int
@@ -176,10 +175,9 @@ class OldFeed(Row, frozen=True):
 
 
 class VersionRange(Row, frozen=True):
-    """The old versions of one record or object that retention can remove.
+    """The expired versions of one record or object.
 
-    They are `range(oldest, latest)`. `latest` is the version that was current at the retention cutoff. That
-    version and all newer ones are kept.
+    `oldest` is the first version to remove, and `latest` is the first version to keep.
     """
 
     key: str

@@ -76,7 +76,8 @@ def verified_root(note: str, secret: bytes) -> Root:
     except (ValueError, InvalidSignature):
         pass
     raise InvalidRequest(
-        "the Merkle root was not signed by this store: expected the output of `tessera retention root`"
+        "the Merkle root is malformed or was not signed by this store: "
+        "pass the unmodified output of this store's `tessera retention root`"
     )
 
 

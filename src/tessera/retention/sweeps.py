@@ -36,11 +36,12 @@ _TRANSCRIPTS_DEFAULT: Final = TermRow("transcripts", ALL, TRANSCRIPT_RETENTION_D
 
 
 class Sweep(Struct, frozen=True):
-    """A scan that removes one type of expired data from one queue, record store or bucket.
+    """A scan that removes one type of expired data, such as the old tasks of one queue.
 
-    `name` is the name of the queue, record store or bucket. `number` is the row id of a queue or bucket, and
-    0 otherwise. Events that belong to no queue have their own scan, whose `name` is empty. All feeds share
-    one scan.
+    Attributes:
+        what: The type of data, such as `tasks`.
+        name: The queue, record store or bucket to scan. Empty for events that belong to no queue.
+        number: The row id of the queue or bucket, or else 0.
     """
 
     what: str

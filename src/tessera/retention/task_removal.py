@@ -106,7 +106,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
 
 
 def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Delete the outputs of tasks that are past their retention period, one page of tasks per call.
+    """Delete expired task outputs, examining one page of tasks per call.
 
     An output is kept if another task may still need it. The tasks and their receipts are always kept.
     """
@@ -148,8 +148,8 @@ def expired_page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, b
 def _within_family(root: EndedTask) -> str:
     """Return a scan cursor that means "the task `root` is partly deleted, so continue there".
 
-    A task with many descendants takes several transactions to delete. This special cursor lets the next
-    transaction skip checking again that all of the descendants may be deleted.
+    A task with many descendants takes several transactions to delete. The cursor tells the next transaction
+    that the descendants have already been checked and are safe to delete.
     """
     return f"+{root.serial - 1}"
 
@@ -194,12 +194,11 @@ def _descendants(tx: Transaction, parent: EndedTask, limit: int) -> list[EndedTa
 def _save_receipts(
     receipts: ReceiptWriter, to_remove: Sequence[EndedTask], results: Sequence[KeptResult]
 ) -> list[str]:
-    """Add a receipt (result hash) to the Merkle tree for each result of the tasks in `to_remove`.
+    """Record the result hashes and final states of the tasks in `to_remove` in `receipts`.
 
-    If a task ended without a result, for example by cancellation, its final state is added too.
-
-    Results whose outputs were deleted earlier are already in the tree, and are skipped. Return the ids of
-    their tasks, so that the caller can record today as the day on which those tasks were removed.
+    A result whose output expired earlier was recorded at that time, so it is skipped here. Return the ids of
+    the tasks with skipped results. Their existing receipts carry the earlier removal date, which the caller
+    must update.
     """
     by_task: dict[int, list[KeptResult]] = {}
     for result in results:
@@ -233,8 +232,8 @@ def _add_receipt(receipts: ReceiptWriter, task: EndedTask, result: KeptResult) -
 def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:
     """Remove the references that surviving tasks hold to deleted tasks.
 
-    For example, a task's count of dependencies is reduced, and a retry stops pointing at the deleted task
-    that it replaced.
+    For example, a task's count of dependencies is reduced, and `requeued_from` no longer names a deleted
+    task.
     """
     if not neighbours:
         return

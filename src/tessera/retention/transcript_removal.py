@@ -12,7 +12,7 @@ from tessera.storage.port import Transaction
 
 
 def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
-    """Delete a batch of transcripts that are past their retention period in one queue.
+    """Delete a batch of one queue's expired transcripts.
 
     Return the number of tasks whose transcripts were deleted.
     """

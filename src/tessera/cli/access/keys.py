@@ -89,8 +89,9 @@ def revoke(store: Tessera, emit: Any, key_id: str) -> None:
 def approvals() -> None:
     """Authorize the creation of API keys that may publish or deploy.
 
-    Creating a key with `--effect public` takes two steps. First, `tessera approvals issue` prints a
-    single-use token. Then you pass that token to `tessera keys issue --approval`.
+    Such a key is created with `--effect public`, which allows tasks with publicly visible side effects.
+    First, run `tessera approvals issue` to get a single-use token. Then pass the token to `tessera keys issue
+    --approval`.
 
     To approve an agent's branch, use `tessera review` instead.
 

@@ -136,8 +136,8 @@ def opened(
 def _require_store(url: str, *, of_agents: bool) -> None:
     """Raise `NotFound` if the store's file is missing.
 
-    The error suggests running `tessera up` if `of_agents` is true, or if the missing file is a `tessera.db`
-    next to a `swarm.toml`.
+    Set `of_agents` for commands that manage coding agents. The error then suggests running `tessera up`, as
+    it also does for a missing `tessera.db` next to a `swarm.toml`.
     """
     from tessera.app import existing
     from tessera.core.store_urls import file_of
@@ -152,7 +152,7 @@ def _require_store(url: str, *, of_agents: bool) -> None:
             raise
         how = "tessera up" if is_beside_swarm else "tessera init, then tessera up"
         raise NotFound(
-            f"there is no store at {path}: check --store, or start the agents ({how}) to create one"
+            f"there is no store at {path}: check --store, or create the store by running {how}"
         ) from error
 
 
@@ -284,8 +284,8 @@ class Document(click.ParamType[Any]):
 class Documents(Document):
     """A click parameter type for a file that holds JSON Lines or a JSON array.
 
-    The value is a path, optionally prefixed with `@`, or `-` for standard input. At most `limit + 1`
-    documents are read. The extra document makes the store reject the batch as too large.
+    The value is a path, optionally prefixed with `@`, or `-` for standard input. Reading stops as soon as the
+    file is known to hold more than `limit` documents. The store then rejects the oversized batch.
     """
 
     name = "file"

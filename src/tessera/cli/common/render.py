@@ -72,5 +72,5 @@ def view(result: object) -> Renderable:
             if kind in text_layout.VIEWS:
                 return text_layout.VIEWS[kind](result)
     raise TypeError(
-        f"cannot print the result: found no view for {type(result).__name__} (a function with @view)"
+        f"cannot print the result: no @view function is registered for the type {type(result).__name__}"
     )

@@ -41,8 +41,8 @@ def expand(store: Tessera, prefix: str) -> str:
 
     If `prefix` is already a full id, or matches no task, it is returned unchanged.
 
-    Raise `NotFound`, listing the candidates, if several tasks match. For ids that users chose, also raise
-    `NotFound` if `prefix` ends in the middle of a number, so that `job-1` never selects `job-10`.
+    Raise `NotFound`, listing the candidates, if several tasks match. A prefix cannot split a number in a
+    custom id: `job-1` raises `NotFound` instead of selecting `job-10`.
     """
     if not is_unknown(store, prefix):
         return prefix

@@ -30,8 +30,8 @@ def nouns() -> None:
     \b
     Example:
       tessera nouns search "rotate signing keys"
-      tessera nouns show nouns/runbook.md
-      tessera nouns read nouns/runbook.md --first 2000 --length 1000
+      tessera nouns show docs/runbook.md
+      tessera nouns read docs/runbook.md --first 2000 --length 1000
     """
 
 
@@ -72,7 +72,7 @@ def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
 
     \b
     Example:
-      tessera nouns show nouns/runbook.md
+      tessera nouns show docs/runbook.md
     """
     emit(store.noun(ref, home=home))
 
@@ -90,11 +90,11 @@ def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
 def read(store: Tessera, emit: Any, ref: str, first: int, length: int, **selector: Any) -> None:
     """Print part of the text of a stored document or file.
 
-    REF has the form NAME/KEY, where NAME is the record store or bucket that holds the document or file. The
-    text is read as UTF-8. For other encodings, use `tessera objects get`.
+    REF is shown in the results of `tessera nouns search`. For example, docs/runbook.md is the file runbook.md
+    in the bucket docs. The text is read as UTF-8. For other encodings, use `tessera objects get`.
 
     \b
     Example:
-      tessera nouns read nouns/runbook.md --first 2000 --length 1000
+      tessera nouns read docs/runbook.md --first 2000 --length 1000
     """
     emit(store.read_noun(ref, first, length, **selector))

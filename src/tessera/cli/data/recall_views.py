@@ -46,10 +46,9 @@ def text(response: models.NounText) -> Renderable:
 
 @view
 def recalled(response: models.Recalled) -> Renderable:
-    """Render the result of `tessera reflex match`.
+    """Render the saved procedures (reflexes) that match a query, as a table.
 
-    The first table lists saved advice that matches the query. A second table warns of similar tasks that have
-    failed.
+    If similar tasks have failed, a second table lists them as a warning.
     """
     steps = (
         (match.key, "exact" if match.exact else f"{match.score:.2f}", text_layout.short(match.step))

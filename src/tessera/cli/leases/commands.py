@@ -81,7 +81,8 @@ def claim(
 def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
     """Explain on stderr why a claim found no task although tasks are ready.
 
-    This reports tasks that are blocked by a limit, and tasks whose side effects the API key does not permit.
+    A ready task may be blocked by a concurrency or rate limit. It may also need a permission that the API key
+    lacks, such as `write-repo`.
     """
     from tessera.cli.queues.limit_views import held_back
 
@@ -279,10 +280,10 @@ def park(store: Tessera, emit: Any, task_id: str, fencing_token: int, reason: st
 @options.prints
 @options.takes_store
 def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None) -> None:
-    """Provide the input that a parked task is waiting for.
+    """Provide the input that a paused (parked) task is waiting for.
 
-    INPUT is JSON, @FILE, or - for standard input. A task can be parked several times. To avoid answering a
-    later question by mistake, say which one you mean: --park 1 is the task's first.
+    INPUT is JSON, @FILE, or - for standard input. A task can ask for input several times. To avoid answering
+    the wrong request, pass its number: --park 1 answers only the task's first request.
 
     \b
     Example:

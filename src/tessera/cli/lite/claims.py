@@ -47,10 +47,11 @@ _claim_options = options.combined(
 @options.prints
 @options.takes_store
 def claim_next(store: Tessera, emit: Any, queue: str, **attempt: Any) -> None:
-    """Claim the next task in a queue whose claims can be audited.
+    """Claim the next task, and record the claim in an audit log.
 
-    The claim is written to an append-only log, where outsiders can check that the task went to the first
-    agent that asked for it. Prints the task, its lease and the log entry.
+    QUEUE must have been assigned to a tenant with `tessera lite queue assign`. The log is append-only, so an
+    auditor can check that the task went to the first agent that asked for it. Prints the task, its lease and
+    the log entry.
 
     Exits with status 1 if the claim is rejected, and with status 0 if there are no tasks.
 
@@ -111,8 +112,9 @@ def claims(store: Tessera, emit: Any, **filters: Any) -> None:
 def recover(store: Tessera, emit: Any) -> None:
     """Finish task claims that were interrupted, for example by a crash.
 
-    Agents claim tasks by writing to an append-only log. For each unfinished claim, this command reads that
-    log to decide whether the agent gets the task. A running service does this automatically.
+    A claim made with `tessera lite` is first written to an append-only log, whose order decides which agent
+    gets the task. This command reads the log and completes each unfinished claim. A running service does this
+    automatically.
 
     \b
     Example:

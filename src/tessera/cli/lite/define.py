@@ -223,7 +223,7 @@ def task() -> None:
 @options.prints
 @options.takes_store
 def define_task(store: Tessera, emit: Any, queue: str, **spec: Any) -> None:
-    """Add a task to a workspace's queue and print its id.
+    """Add a task to a tenant's (workspace's) queue and print its id.
 
     \b
     Example:

@@ -100,7 +100,7 @@ def verify(
         is_ok = provenance.verify(commit, keys, url if compares else None, emit)
         raise click.exceptions.Exit(0 if is_ok else 1)
     if keys or receipts:
-        raise click.UsageError("--trust and --receipts need a commit, as in: tessera verify HEAD")
+        raise click.UsageError("--trust and --receipts need a COMMIT argument, as in: tessera verify HEAD")
     with _existing(url) as store, progress() as on_progress:
         verified = store.verify(tell=on_progress, roots=[file.read() for file in roots])
     emit(verified)

@@ -39,7 +39,7 @@ def retention() -> None:
 
     Transcripts are kept for 30 days by default. Nothing else is removed until you set a retention period.
     When a task is removed, its id, idempotency keys and receipts (hashes of its submitted results) are kept.
-    A signed Merkle tree lets you prove that a receipt has not changed. For details, see
+    With a receipt, you can still prove what the task's result was. For details, see
     docs/guides/retention.md in Tessera's repository.
 
     \b
@@ -74,9 +74,9 @@ def set_(
 ) -> None:
     """Set a retention period.
 
-    The first argument is the type of data. NAME says whose data the period applies to, such as a queue's
-    name; the table below shows what to name for each type. Use '*' as NAME to set the default. DAYS is the
-    number of days to keep the data, or `forever`.
+    The first argument is the type of data. NAME selects where the period applies, such as the queue `builds`;
+    see the table below. Use '*' as NAME to set the default. DAYS is the number of days to keep the data, or
+    `forever`.
 
     If some existing data is older than the new period, the command shows how much would be removed and asks
     for confirmation.
@@ -145,7 +145,7 @@ def root(store: Tessera) -> None:
     signed_root = store.retention().signed_root
     if signed_root is None:
         raise click.ClickException(
-            "there is no signed hash to print, because retention has not removed any tasks yet"
+            "there is no root hash to print yet: it is created when retention first removes a task or output"
         )
     click.echo(signed_root, nl=False)
 
@@ -180,13 +180,13 @@ def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -
         leaves = int(size)
     except ValueError:
         raise click.BadParameter(
-            "expected the output of `tessera retention root`", param_hint="--root"
+            "the file must contain the output of `tessera retention root`", param_hint="--root"
         ) from None
     proved = store.removed_task(task_id, leaves)
     if proved.signed_root.splitlines()[2] != digest:
         raise click.ClickException(
-            "--root: the hash in that file does not match this store's record of removed tasks. "
-            "Either the file is from another store, or the file or the record has been altered"
+            "the hash in the --root file does not match this store's record of removed tasks. Check that "
+            "the file is from this store. If it is, the file or the store has been altered"
         )
     emit(proved)
 
@@ -194,14 +194,17 @@ def proof(store: Tessera, emit: Any, task_id: str, root_file: BinaryIO | None) -
 @retention.command()
 @click.argument("language", type=click.Choice(("python", "javascript")))
 def verifier(language: str) -> None:
-    """Print a standalone script that checks a proof.
+    """Print a script that verifies a removed task's result hashes.
 
-    The script checks the output of `tessera retention proof --json`. It is a single file and does not need
-    Tessera.
+    When retention removes a task, the hashes of its results are kept. `tessera retention proof` prints a
+    proof that they have not changed, and this script checks that proof. The script is a single file and does
+    not need Tessera.
 
     \b
     Example:
       tessera retention verifier python > verify_receipt.py
+      tessera retention root > root.txt
+      tessera retention proof pr-7 --root root.txt --json > proof.json
       python verify_receipt.py proof.json --root root.txt
     """
     from importlib.resources import files

@@ -110,9 +110,9 @@ def _codex(path: Path, name: str, entry: Entry | None) -> str:
 
 
 def _with(settings: dict[str, Any], key: str, name: str, entry: Entry | None, path: Path) -> dict[str, Any]:
-    """Return a copy of `settings` in which `settings[key][name]` is `entry`.
+    """Return a copy of `settings` with the MCP server `name` set to `entry`, or removed if None.
 
-    If `entry` is None, `name` is removed instead. If that removes the last server, `key` is removed too.
+    The servers are listed in `settings[key]`. Removing the last server also removes `key`.
     """
     after = copy.deepcopy(settings)
     servers = after.setdefault(key, {})

@@ -29,8 +29,8 @@ def serve(url: str, key: str | None, form: tool_server.Form, *, held: bool = Fal
     `form` selects which tools to offer, and whether to use their shorter definitions, which cost fewer
     tokens.
 
-    Set `held` if a worker has already claimed a task for the agent. The agent then cannot claim tasks, submit
-    results, answer questions or save a checkpoint. See `held_tools` for the full restrictions.
+    Set `held` if the agent is run by a worker process that claims and submits tasks on its behalf. The tools
+    for those operations are then hidden. See `held_tools` for the other restrictions.
     """
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     asyncio.run(_serve(url, key, form, held))

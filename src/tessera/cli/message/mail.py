@@ -91,10 +91,13 @@ def sent(
 ) -> None:
     """List the messages that an agent has sent.
 
-    The first line of output says whether the list is complete. `since T` means that it has every message sent
-    since T, a Unix time in milliseconds. `partial` means that a send is still running or was interrupted.
-    `unavailable` means that the agent has no ledger (its record of sent messages). The command fails if the
-    ledger is damaged.
+    \b
+    The first line of output ends with one of these notes:
+      since T      the list is complete from T, a Unix time in milliseconds
+      partial      a send is still running or was interrupted
+      unavailable  no sent messages have been recorded for this agent
+
+    The command fails if the agent's record of sent messages is damaged.
 
     \b
     Example:
@@ -116,9 +119,8 @@ def sent(
 def _check_recipient(mail: Mail, sender: str, to: str) -> None:
     """Raise `UsageError` if `tessera message sent --to` was given an address instead of an agent id.
 
-    An agent has a permanent id and an address (such as `dev4.reviewer`) that can change. `--to` matches only
-    ids, so an address would silently match nothing. If `to` is neither a known id nor an address, only print
-    a warning.
+    The filter matches only permanent ids, so an address such as `dev4.reviewer` would silently match nothing.
+    A value that identifies no agent at all prints a warning.
     """
     from tessera.messages.errors import AmbiguousAgent
 

@@ -52,10 +52,11 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
 @options.acting
 @options.takes_catalog
 def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
-    """Give up on a message whose recipient is gone.
+    """Give up on an interrupted send whose recipient is gone.
 
-    If sending a message is interrupted, the sender cannot send others until that message is delivered or
-    abandoned. An abandoned message is kept in the sender's `resources/sent/abandoned` directory.
+    An interrupted send blocks the sender's later messages until it is completed. If the recipient no longer
+    exists, it can never be completed, and this command unblocks the sender. The message is kept in the
+    sender's `resources/sent/abandoned` directory.
 
     \b
     Example:
@@ -76,9 +77,9 @@ def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
 def migrate_ids(mail: Mail, emit: Any) -> None:
     """Assign a permanent id to each agent that lacks one.
 
-    An agent's address can change, but its id never does. The new id is the address that the agent was created
-    with, such as dev3.builder. If a retired agent and an active agent would get the same id, the retired
-    agent gets a new UUIDv7 instead.
+    An agent's original address, such as dev3.builder, becomes its id. The id stays the same if the address
+    changes later. If an active agent has reused a retired agent's address, the retired agent gets a UUIDv7 as
+    its id.
 
     \b
     Example:

@@ -90,8 +90,8 @@ def _default_catalog() -> str:
 def actor(as_: str | None) -> str:
     """Return the agent on whose behalf the command runs.
 
-    This is `as_`, an address such as `dev3.builder` from `--as` or TESSERA_AGENT. If `as_` is empty, use the
-    permanent agent id in the ST_AGENT environment variable.
+    `as_` is the value of `--as` or TESSERA_AGENT, such as `dev3.builder`. If it is empty, the agent's id is
+    read from the environment. Raise `UsageError` if no agent is specified.
     """
     if as_:
         return as_
@@ -99,14 +99,14 @@ def actor(as_: str | None) -> str:
         return agent_id(exact)
     ctx = click.get_current_context()
     raise click.UsageError(
-        "no agent specified: pass --as ADDRESS, or set TESSERA_AGENT to an address or ST_AGENT to an id", ctx
+        "no agent specified: give its address (such as dev3.builder) with --as or in TESSERA_AGENT", ctx
     )
 
 
 def subject(address: str | None, id_: str | None, as_: str | None) -> str:
     """Return the agent named by the ADDRESS argument or by `--id`.
 
-    If neither is given, return the agent that runs the command (see `actor`).
+    If neither is given, default to the calling agent, as set by `--as` (`as_`) or the environment.
     """
     ctx = click.get_current_context()
     has_as = ctx.get_parameter_source("as_") is ParameterSource.COMMANDLINE

@@ -1,6 +1,6 @@
 """Text output of the `tessera message` commands.
 
-Keep the wording stable: it matches that of other implementations of this mailbox format.
+Keep the wording stable: other tools that use the same mailbox files print the same text.
 """
 
 from __future__ import annotations
@@ -18,8 +18,7 @@ NO_SUBJECT = "(no subject)"
 def certain_count(history: json_rows.SentMessages) -> int:
     """Return the number of messages that an agent has sent.
 
-    Raise `IncompleteCoverage` if the number is uncertain, because the agent has no sent-message ledger or a
-    send is unfinished.
+    Raise `IncompleteCoverage` if a send is unfinished, or if the agent has no record of its sent messages.
     """
     if isinstance(history.coverage, json_rows.Unavailable):
         raise IncompleteCoverage(
@@ -28,8 +27,8 @@ def certain_count(history: json_rows.SentMessages) -> int:
         )
     if isinstance(history.coverage, json_rows.Partial):
         raise IncompleteCoverage(
-            "cannot count sent messages while a send is running or interrupted "
-            f"({history.coverage.pending} pending): try again, or omit --count to list the completed ones"
+            f"cannot count sent messages while sends are unfinished ({history.coverage.pending} running or "
+            "interrupted): omit --count to list the completed ones"
         )
     return len(history.messages)
 
@@ -55,7 +54,7 @@ def sent(agent: str, history: json_rows.SentMessages) -> str:
 def _recipient(row: json_rows.SentMessageRow) -> str:
     """Return the address that the recipient had when the message was sent.
 
-    If that address was not recorded, return the row's `to` field.
+    If that address was not recorded, fall back to `row.to`, the recipient's id or mailbox name.
     """
     if isinstance(row.to_kind, str) and isinstance(row.to_address, str):
         return row.to_address

@@ -37,9 +37,9 @@ def _endpoint(client: Any, recipient: str) -> dict[str, Any]:
         if endpoint["name"] == recipient
     ]
     if len(named) != 1:
-        number = "no live endpoint is" if not named else f"{len(named)} live endpoints are"
+        number = len(named) or "none"
         raise LookupError(
-            f"{number} named {recipient}, but --wake needs exactly one agent session with that name "
+            f"--wake needs exactly one live agent session named {recipient}, but found {number} "
             f"(to register one, run `tessera wake attach --name {recipient} …`)"
         )
     return named[0]

@@ -39,9 +39,10 @@ def counts(store: Tessera, emit: Any, recount: bool) -> None:
 
 
 def _mention_delayed(store: Tessera) -> None:
-    """Print a hint for each queue whose queued tasks are all being held back.
+    """Print a hint for each queue that has ready tasks, none of which can be claimed yet.
 
-    A task counts as `ready` even while a retry backoff, a delay or a limit keeps it from being claimed.
+    The counts alone would be misleading, because `ready` includes tasks that are waiting for a retry, a delay
+    or a limit.
     """
     for name, queue in store.health().queues.items():
         if queue.ready and queue.oldest_ready_age_seconds is None:
@@ -124,7 +125,7 @@ def reap(store: Tessera, emit: Any) -> None:
 @options.prints
 @options.takes_store
 def workers(store: Tessera, emit: Any) -> None:
-    """Show each worker's tasks, and workers that lost a lease.
+    """Show which tasks each worker is running.
 
     A worker whose lease expired in the last hour is listed too, because it may have crashed. To see idle
     workers and each worker's speed, use `tessera stats`.

@@ -226,8 +226,8 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
 def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
     """Yield dashboard rows for blocked tasks, grouped by queue and by type of problem.
 
-    Most rows need no answer, because the tasks resume once the problem is fixed. The exception is the row for
-    failing tests on the target branch, where the user can answer how to proceed.
+    A blocked task is waiting for a problem to be fixed, and each of `questions` reports one such task. Only
+    the row for failing tests on the target branch lets the user type an answer.
     """
     groups: dict[tuple[str, blockers.Kind | None], list[models.Question]] = {}
     for question in questions:

@@ -66,8 +66,9 @@ def _links(
 
 
 def _may_have_one(landing: models.TaskView) -> bool:
-    """Return True if the merge task `landing` may already have a pull request.
+    """Return True if a pull request may already exist for the branch that `landing` will merge.
 
-    This is True once a worker has claimed the task, or if the branch had an earlier merge task.
+    `landing` is a task in the merge queue. The worker that claims such a task opens the pull request, so none
+    exists before the first attempt to merge the branch.
     """
     return bool(landing.attempts or landing.requeued_from or user_task_id(landing) != landing.brief["task"])

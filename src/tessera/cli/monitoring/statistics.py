@@ -73,8 +73,8 @@ def _day_before(time: str) -> str:
 def _count_history(store: Tessera, progress: float) -> bool:
     """Add more past events to the store's statistics, and print the progress.
 
-    Each call processes a limited number of pages. Return False if the caller may not update the statistics,
-    which leaves that work to a service or an administrator.
+    Each call processes a limited number of events. Return False if the caller lacks permission to update the
+    statistics.
     """
     try:
         more = store.update_statistics().more

@@ -21,8 +21,8 @@ def top(store: Tessera) -> None:
     """Watch workers, queues and failures live.
 
     Use the keys shown at the bottom to answer a question, requeue dead tasks, pause a queue or show a task.
-    With agents, you can also review a branch or open a session. If the output is not a terminal, it prints
-    one snapshot and exits.
+    If coding agents are running, you can also review their branches and open their conversations. If the
+    output is not a terminal, the command prints one snapshot and exits.
 
     \b
     Example:

@@ -112,8 +112,8 @@ class LiveView:
     def _may_pause(self) -> bool:
         """True if the user may pause or resume the queue named in the selected row.
 
-        Tessera's internal queue for budget approvals cannot be paused here. Users might expect that to stop
-        their coding agents, and it would not.
+        The internal queue for budget approvals is excluded. Pausing it looks like a way to stop the agents
+        from spending, but they would keep running.
         """
         queue = self._row.queue
         return queue in self._dashboard.paused or queue not in ("", approvals.QUEUE)
@@ -133,12 +133,10 @@ class LiveView:
         self._due_us = now_us + max(REFRESH_US, BACKOFF_FACTOR * (now_us - began_us))
 
     def _keep_selection(self) -> None:
-        """Choose which row is selected after a refresh.
+        """Keep the same row selected after a refresh, or the same position if that row is gone.
 
-        The same row normally stays selected. If that row is gone, the row now at its position is selected.
-
-        Until the user moves the selection, it jumps to the topmost open question, unless a question or a dead
-        task is already selected. The selection never changes while a task's details are open.
+        If the user has not moved the cursor yet, a row that needs attention is preferred: the cursor jumps to
+        the first open question, unless it is already on a question or a failed task.
         """
         rows, old = self._dashboard.rows, self._row
         indexes = [index for index, row in enumerate(rows) if row.id == old.id]

@@ -90,8 +90,8 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
     """Create a schedule or change its settings.
 
     An existing schedule keeps the settings that you omit. Scheduled tasks are created only while `tessera
-    serve` or `tessera work` is running. Without either, run `tessera reap` regularly: it performs all timed
-    work once, which includes enqueueing scheduled tasks that are due.
+    serve` or `tessera work` is running. Without either, run `tessera reap` regularly to enqueue the tasks
+    that are due.
 
     \b
     Example:

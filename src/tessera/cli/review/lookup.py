@@ -75,13 +75,13 @@ class Pending:
         if commit is None:
             if review.is_repeat:
                 raise InvalidRequest(
-                    f"{self.task_id} has had more than one commit, so use --commit to say which one"
-                    f" you reviewed. To read the current one: {show}"
+                    f"the work on {self.task_id} has been revised, so use --commit to say which version"
+                    f" you reviewed. To read the latest version: {show}"
                 )
         elif len(commit) < COMMIT_CHARS_MIN:
             raise InvalidRequest(f"--commit needs at least {COMMIT_CHARS_MIN} characters of the commit's id")
         elif not review.commit.startswith(commit.lower()):
-            raise InvalidState(f"{commit} is not the commit under review. To see the current commit: {show}")
+            raise InvalidState(f"{commit} is not the commit under review. To open the review, run: {show}")
 
     def decide(self, store: Tessera, verdict: Verdict) -> Decided:
         """Record the user's verdict on this review in the store.
@@ -127,7 +127,7 @@ def of_task(store: Tessera, task_id: str) -> Pending:
     for asked in blockers.all_open_questions(store, None):
         if (own := questions.task_of(asked.answer_schema)) and ids & {own, asked.task_id}:
             return of_question(store, asked)
-    raise NotFound(f"{task_id} is not waiting for a review. To list the tasks that are: tessera review list")
+    raise NotFound(f"{task_id} is not waiting for a review. To list pending reviews: tessera review list")
 
 
 def of_question(store: Tessera, asked: Question) -> Pending:

@@ -54,12 +54,12 @@ def serve(
       tessera serve --host 0.0.0.0 --tls-cert fullchain.pem --tls-key privkey.pem
 
     \b
-    Other settings are read from the environment:
+    Environment variables, with their defaults in parentheses:
       TESSERA_EDGE_SECRET             secret that a proxy must send as x-edge-auth
       TESSERA_CORS_ORIGINS            allowed web origins, comma-separated
       TESSERA_REAP_SECONDS            interval for expiring leases (5; 30 on D1)
       TESSERA_MAX_PENDING_CLAIMS      claims that may wait (10000)
-      TESSERA_CLAIM_DEADLINE_SECONDS  longest wait for admission under load (10)
+      TESSERA_CLAIM_DEADLINE_SECONDS  how long a claim may queue under load (10)
       TESSERA_CLAIMS_PER_MINUTE       rate limit per API key (off)
       TESSERA_METRICS_PORT            loopback port for /metrics without a key
       TESSERA_TRACES                  OpenTelemetry tracing: off or on (off)

@@ -88,24 +88,27 @@ def enqueue_batch(
     """Add tasks from a JSON or CSV file or a plan, and print their ids in order.
 
     FILE (or @FILE, or - for standard input) contains JSON objects, one after another or in an array. It can
-    also be CSV with one task per row.
+    also be CSV with one task per row. Up to 1,000 tasks are stored atomically. Larger files are stored in
+    batches.
 
-    Each task needs queue, kind and brief (its input). Optional fields are effect_class, priority, task_id,
-    depends_on, delay_seconds and traceparent. To depend on an earlier task in the file, put its task_id in
-    depends_on. In CSV, all other columns become the brief.
+    \b
+    A task's fields (see `tessera enqueue --help`):
+      required   queue, kind, brief (the task's input)
+      optional   effect_class (allowed side effects), priority, task_id,
+                 depends_on, delay_seconds, traceparent
+      JSON only  title, unique_key, uses (a list of resources),
+                 alone (a list of locks), cancel_after_seconds
 
-    A JSON object with a brief may also have the fields `title`, `unique_key`, `uses` (a list of resources),
-    `alone` (a list of locks) and `cancel_after_seconds`. See `tessera enqueue --help` for their meaning.
+    In CSV, all other columns become the brief. To depend on an earlier task in the file, put its task_id in
+    depends_on.
 
-    --queue, --kind and --effect set defaults for tasks that omit those fields. If you pass any of these
-    options, a JSON object may also omit its brief. Its other keys then become the brief, as in CSV.
-
-    Up to 1,000 tasks are stored atomically. Larger files are stored in batches.
+    --queue, --kind and --effect set defaults. With any of these options, a JSON object may omit `brief`. Its
+    keys are then treated like CSV columns, so the JSON-only fields become part of the brief.
 
     FILE can also be a plan in any format that `tessera up` reads, such as a Markdown checklist or a Jira
     export. A plan requires --queue. Each open item becomes a task with its dependencies and the brief {"do":
-    TEXT}, plus any fields from the export. One exception: if you pass --kind with a list of GitHub issues,
-    each issue becomes a task's brief unchanged.
+    TEXT}, plus any fields from the export. If FILE lists GitHub issues and you pass --kind, each issue is
+    used as a brief unchanged.
 
     \b
     Example:
@@ -259,7 +262,9 @@ def heartbeat_batch(store: Tessera, emit: Any, heartbeats: list[Any]) -> None:
     from tessera.cli.tasks.batch_views import ExtendedBatch
 
     if not heartbeats:
-        raise InvalidRequest("the file contains no heartbeats")
+        raise InvalidRequest(
+            "the file contains no heartbeats: add a JSON object with `task_id` and `fencing_token` per task"
+        )
     results = store.heartbeat_batch(heartbeats)
     task_ids = [heartbeat["task_id"] for heartbeat in heartbeats]
     emit(ExtendedBatch(task_ids, results), wire=models.Extended(with_problems(results)))
@@ -299,10 +304,10 @@ def _as_usage_error() -> Iterator[None]:
 
 
 def _with_key(submit: Any) -> Any:
-    """Add the default idempotency key, `TASK:TOKEN`, to a result that has no key.
+    """Give the submit request `submit` an idempotency key if it has none.
 
-    `tessera submit` uses the same default. Malformed entries are not checked here, because the store rejects
-    them.
+    The default is `task_id:fencing_token`, as in `tessera submit`. Malformed requests are left for the store
+    to reject.
     """
     if not isinstance(submit, dict) or submit.get("idempotency_key") is not None:
         return submit

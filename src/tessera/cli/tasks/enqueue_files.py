@@ -110,11 +110,13 @@ class Sender:
 def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) -> Generator[list[str]]:
     """Store tasks in batches, and yield the task ids of each batch.
 
-    `stored` is the number of tasks that an earlier run already stored. Those tasks are skipped. If this run
-    is interrupted, print how to resume it.
+    If interrupted, print how to resume.
 
-    A task without an id gets a generated id: the prefix `run` plus the task's position in the file. A resumed
-    run generates the same ids, so resending a batch creates no duplicates.
+    Args:
+        sender: Sends each batch to the store.
+        tasks: All of the tasks in the file.
+        run: The prefix for generated task ids. Resuming with the same prefix creates no duplicates.
+        stored: The number of leading tasks to skip, because they are already stored.
     """
     place = ""
     try:
@@ -132,7 +134,8 @@ def store_all(sender: Sender, tasks: Iterable[FileTask], run: str, stored: int) 
 def _with_ids(tasks: Iterable[FileTask], run: str, skipped: int) -> Iterator[EncodedTask]:
     """Encode the tasks as JSON, generating an id for each task that lacks one.
 
-    Generated ids start with `run`. The first `skipped` tasks are left out, because they are already stored.
+    A generated id is the `run` argument followed by the task's position. The first `skipped` tasks are left
+    out, because they are already stored.
     """
     from tessera.core.canonical_json import strict_json
 

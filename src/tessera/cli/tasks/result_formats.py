@@ -107,10 +107,10 @@ def _cells(result: TaskResult, outputs: dict[str, None], briefs: dict[str, None]
 
 
 def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
-    """Convert a JSON document to CSV cells, and return `(whole, cells)`.
+    """Spread a JSON object over one CSV column per name in `fields`.
 
-    If `document` is an object and all of its keys are in `fields`, `cells` has one value per field and
-    `whole` is empty. Otherwise `whole` holds the entire document and all `cells` are empty.
+    Return `(fallback, cells)`. The fallback cell is normally empty. If `document` is not an object, or has a
+    key with no column, the fallback cell holds the whole document and `cells` are blank.
     """
     if isinstance(document, dict) and document.keys() <= fields.keys():
         return "", [_cell(document.get(name)) for name in fields]

@@ -107,14 +107,12 @@ def _results(
 def _tasks(
     store: Tessera, queue: str, states: tuple[str, ...] | list[str], kind: str | None
 ) -> Iterator[tuple[TaskView, TaskLine | None]]:
-    """Yield each task together with its summary row from `store.overview`.
-
-    Both listings return tasks in the same order, so they share one pagination cursor.
-    """
+    """Yield each task in `queue` together with its summary row from `store.overview`."""
     for state in states:
         after: str | None = None
         while True:
             page = store.tasks(queue, state, kind, limit=PAGE_MAX, after=after)
+            # Both calls list tasks in the same order, so they can share the cursor.
             overview = store.overview(queue, state, kind, limit=PAGE_MAX, after=after)
             lines = {line.task_id: line for line in overview.tasks}
             yield from ((task, lines.get(task.task_id)) for task in page.tasks)

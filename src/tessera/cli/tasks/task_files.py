@@ -58,7 +58,7 @@ class TaskFile:
 
     @property
     def warnings(self) -> list[str]:
-        """Warnings about likely mistakes, such as a task option that ended up in the task's input.
+        """Warnings about likely mistakes in the file, such as `unique_key` inside a task's input.
 
         They cover only the part of the file that has been read so far.
         """
@@ -112,9 +112,10 @@ class TaskFile:
     def _completed(self, document: Any) -> Any:
         """Fill in a task's missing fields from `--queue`, `--kind` and `--effect`.
 
-        These options also let the file hold bare task inputs, such as `{"url": "..."}`. So if `document` has
-        no `brief` (input) field, its unrecognized keys are moved into a new `brief`. If none of the options
-        was given, `document` is returned unchanged.
+        If `document` has no `brief` (the task's input), its unrecognized keys become the brief. For example,
+        `{"url": "x"}` gets `"brief": {"url": "x"}`.
+
+        Nothing is changed unless at least one of the three options was given.
         """
         if not self._defaults or not isinstance(document, dict):
             return document
@@ -142,8 +143,8 @@ def _with_integer_priority(task: Any) -> Any:
 def _is_json(beginning: str) -> bool:
     """Return True if a file that starts with `beginning` should be read as JSON instead of CSV.
 
-    A first line such as `2024` is valid JSON, but may be a title above a table. The file counts as CSV if a
-    header row follows that line.
+    A file is JSON if it starts with `{` or `[`. A first line such as `2024` also counts as JSON, unless a CSV
+    header row follows it.
     """
     text = beginning.lstrip()
     if not text or text[0] in "{[":

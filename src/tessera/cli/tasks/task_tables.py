@@ -129,7 +129,8 @@ class Table:
         given = task.get("brief", {})
         if duplicates := given.keys() & brief.keys():
             raise ValueError(
-                f"row {number}: {min(duplicates)!r} is both a column and a key in the `brief` cell: drop one"
+                f"row {number}: {min(duplicates)!r} is set twice, in its own column and in the JSON of the "
+                "`brief` column: remove one"
             )
         return {**task, "brief": {**given, **brief}}
 
@@ -141,12 +142,11 @@ def has_header(beginning: str) -> bool:
 
 
 def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
-    """Find the header row, and return the separator, the row's number and the column names.
+    """Find the CSV header row, and return the separator, the row's number and the column names.
 
-    The header is normally the first row that has both a `queue` and a `kind` column.
-
-    `given` names the fields that were set on the command line, as with `--queue`. The header may lack those
-    columns. If it may lack both, the header is guessed from the file's layout.
+    The header is recognized by its `queue` and `kind` columns. `given` names the fields that were set on the
+    command line, which need no column. With both `--queue` and `--kind`, the header may have to be guessed
+    from the file's layout.
     """
     required = REQUIRED - given
     found = _row_naming(REQUIRED, beginning) or (
@@ -215,7 +215,7 @@ def _brief(cell: str) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         raise ValueError(f"invalid JSON: {error}") from error
     if not isinstance(brief, dict):
-        raise ValueError('the brief must be a JSON object, such as {"url": "..."}')
+        raise ValueError('the task input must be a JSON object, such as {"url": "..."}')
     return brief
 
 

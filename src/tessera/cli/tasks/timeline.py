@@ -136,8 +136,8 @@ class TimelineReader:
     def _waiting(self, landing: TaskView) -> Iterator[Entry]:
         """Yield a timeline entry that says what a pull request is waiting for.
 
-        `landing` is the merge task that handles the pull request. Nothing is yielded if the status is the
-        same as at the last call.
+        `landing` is the task that will merge the pull request. Nothing is yielded if the pull request's
+        status has not changed since the last call.
         """
         if landing.state != "ready" or not landing.not_before:
             return

@@ -103,8 +103,8 @@ def _current_repo() -> str:
     name = user_registry().name_of(Path.cwd())
     if name is None:
         raise click.UsageError(
-            "the current directory is not in a repository known to gita (the repository manager): "
-            "register it with `gita add PATH`, or pass --repo"
+            "cannot find the current repository's name, which Tessera looks up in the `gita` tool's list of "
+            "repositories: add it with `gita add PATH`, or pass --repo"
         )
     return name
 
@@ -142,8 +142,8 @@ def attach(client: Client, emit: Any, **options: Any) -> None:
     A wake-up prompt is text that `tessera wake send` delivers to an idle agent. Prints the id of the new
     endpoint (the registered destination).
 
-    To register a command, repeat --command for each of its words. The second example registers `codex queue
-    --thread=ID`.
+    By default, the current tmux pane is registered, as in the first example. To register a command, repeat
+    --command for each of its words. The second example registers `codex queue --thread=ID`.
 
     \b
     Example:

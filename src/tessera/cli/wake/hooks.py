@@ -25,9 +25,10 @@ for_harness = click.argument("harness", type=click.Choice(["claude", "codex"]))
 @for_harness
 @common.takes_socket
 def hook(client: Client, harness: str) -> None:
-    """Forward an agent's hook event from stdin to the wake service.
+    """Report an agent's hook event, read as JSON from stdin.
 
-    Never fails and prints nothing, so it cannot disrupt the agent's turn.
+    The events tell Tessera when the agent is idle and can be sent a wake-up prompt. The command never fails
+    and prints nothing, so it cannot disrupt the agent's turn.
 
     \b
     Example:

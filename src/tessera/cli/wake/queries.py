@@ -20,9 +20,9 @@ STATES = ["pending", "awaiting_ack", "injected", "acknowledged", "failed"]
 @common.prints
 @common.takes_socket
 def endpoints(client: Client, emit: Any, repo: str | None, everything: bool) -> None:
-    """List the agent sessions that can receive wake-up prompts.
+    """List the registered destinations for wake-up prompts.
 
-    Each registered session, terminal, file or command is called an endpoint.
+    A destination, or endpoint, is an agent session, a terminal, a file to append to, or a command to run.
 
     \b
     Example:

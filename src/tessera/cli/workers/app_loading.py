@@ -29,7 +29,9 @@ def load_app(address: str) -> App:
         )
         raise click.UsageError(f"{problem}. {advice}")
     if not app.tasks:
-        raise click.UsageError(f"{address} has no task functions. Name a module that imports all of them.")
+        raise click.UsageError(
+            f"{address} has no task functions. Import the modules that define your tasks from {source}."
+        )
     return app
 
 
@@ -47,7 +49,10 @@ def _import_file(path: Path) -> ModuleType:
         root, parts = root.parent, [root.name, *parts]
     module = _import(".".join(parts), str(root))
     if not file.samefile(found := getattr(module, "__file__", None) or root):
-        raise click.UsageError(f"{path} has the same name as the module in {found}. Rename {path}.")
+        raise click.UsageError(
+            f"cannot import {path}: Python loads {found} instead, which has the same module name. "
+            f"Rename {path}."
+        )
     return module
 
 

@@ -164,7 +164,7 @@ class Console:
         )
 
     def _invite(self, store: Tessera) -> None:
-        """Print how to watch the demo in a browser or `tessera top`, and what the user will be asked.
+        """Print how to watch the demo, and announce its upcoming question and review.
 
         Only the first call prints anything.
         """

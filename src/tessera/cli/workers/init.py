@@ -100,7 +100,7 @@ def init(
     plan = sandbox.plan(use_sandbox, detected.toolchains)
     if issues is not None and not issues.strip():
         raise click.BadParameter(
-            "specify a label that marks issues for agents, as in --issues for-agents", param_hint="--issues"
+            "the label is empty: name the issue label that the agents should work on", param_hint="--issues"
         )
     forge = _forge(checkout, push or detected.remote, is_needed=pull_requests or issues is not None)
     push = push or (detected.remote if pull_requests else None)
@@ -139,9 +139,9 @@ def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge 
             "the remote was not recognized as GitHub, Gitea or Forgejo" if remote else "there is no remote"
         )
     raise InvalidRequest(
-        f"cannot set up pull requests or issues automatically, because {cause}. To do it by hand, run "
-        "`tessera init` without --pull-requests and --issues, and then add a [forge] section with `kind` and "
-        "`url` to swarm.toml, followed by [forge.pull_requests] or [forge.issues]"
+        f"cannot set up pull requests or issues automatically, because {cause}. Run `tessera init` "
+        "without --pull-requests and --issues. Then edit swarm.toml: set `kind` and `url` under [forge], and "
+        "add [forge.pull_requests] or [forge.issues]"
     )
 
 
@@ -199,8 +199,8 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan) -> Iterator[st
 def _sandbox_note(plan: SandboxPlan) -> str | None:
     """Return a note about the sandbox for `tessera init` to print, or None if there is nothing to say.
 
-    If the sandbox is unavailable, the note says why. Otherwise it warns that sandboxed agents cannot read the
-    files that configure the user's package registries.
+    There is a note if the sandbox is unavailable, or if it hides the user's package registry settings from
+    the agents.
     """
     if plan.problems:
         return "\n".join(

@@ -57,7 +57,7 @@ def land(
     pushed without --push.
 
     If the target branch is checked out, its files are updated too. Your uncommitted changes are never
-    overwritten: the branch waits until you commit or stash them. Flags override the settings from --config.
+    overwritten: the merge waits until you commit or stash them. Flags override the settings from --config.
 
     \b
     Example:

@@ -41,9 +41,9 @@ INTERRUPTED: Final = 130
 def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **overrides: Any) -> None:
     """Have an agent study the repository and write a plan.
 
-    The plan is a Markdown checklist of tasks. It gives each task's dependencies, and the paths that no other
-    task may work on at the same time. Edit the plan, then pass it to `tessera up`. If the plan is invalid,
-    the agent is asked to fix it, at most twice. Every draft is kept in .tessera/plans.
+    The plan is a Markdown checklist of tasks. It gives each task's dependencies, and the paths to lock while
+    the task runs. Edit the plan, then pass it to `tessera up`. If the plan is invalid, the agent is asked to
+    fix it, at most twice. Every draft is kept in .tessera/plans.
 
     The agent reads the target branch in a temporary worktree, and its changes are discarded. It runs in the
     sandbox if there is one. Without a sandbox, Tessera denies the agent permission for anything but reading.
@@ -94,10 +94,10 @@ def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **ov
 
 
 def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents:
-    """Return the `[[agents]]` settings from `swarm.toml` for `agent`, with `overrides` applied.
+    """Return the `swarm.toml` settings for the agent program `agent`, with `overrides` applied.
 
-    If `agent` is None, use the first block in `swarm.toml`. If no block runs that program, create one with
-    the first block's cost and token limits.
+    If `agent` is None, use the first `[[agents]]` table. A program that is not configured gets default
+    settings, with the first table's cost and token limits.
     """
     from msgspec.structs import replace
 

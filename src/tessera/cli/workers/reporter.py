@@ -28,11 +28,10 @@ class TerminalReporter:
         self._agent_outcomes: dict[tuple[str, int], str] = {}  # by task id and attempt
 
     def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
-        """Wrap an agent's async handler to record how each attempt ended, for the progress output.
+        """Wrap `handler` so that the progress output can show how an agent's attempt ended.
 
-        An agent can end an attempt without a result, by pausing its task to wait for input or by creating
-        child tasks. The wrapper looks up which happened. If `is_agent` is false, `handler` is returned
-        unchanged.
+        An agent can end an attempt without a result, by pausing its task for input or by creating child
+        tasks. Handlers that run no agent (`is_agent` is false) are returned unchanged.
         """
         if not is_agent:
             return handler

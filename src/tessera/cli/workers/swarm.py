@@ -50,12 +50,12 @@ def up(
     \b
     A line of the plan may end with settings:
       after=ID           wait until the task ID has finished
-      alone=path:src     never run at the same time as another task that locks src
+      alone=path:src     lock src (tasks that share a lock run one at a time)
       effect=write-repo  the side effects that this task may have
 
     The store, the queues and the target branch are created if they are missing. A process that exits is
-    restarted with backoff. When the agents stop, their tasks are released, and their conversations resume
-    after the next `tessera up`.
+    restarted with backoff. When the agents stop, their tasks return to the queue, and their conversations
+    resume after the next `tessera up`.
 
     With --drain, the exit code is 1 if a task failed, could not be merged, or is blocked by a problem that
     you must fix. It is also 1 if you stop the command while tasks are left. An unanswered question from an
@@ -135,10 +135,10 @@ def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
 
 
 def _service_key(url: str, key_file: str | None) -> str | None:
-    """Return the API key that `tessera up` or `tessera down` needs to open the store at `url`.
+    """Return the API key in `key_file` if `url` is the URL of a Tessera service, or else None.
 
-    Only a service needs a key. For a file or database, a key restricts only the workers, so return None. Also
-    return None if `key_file` is None.
+    `tessera up` and `tessera down` open a file or database directly, with full access. In that case, the key
+    is meant only for the workers.
     """
     from tessera.core.store_urls import is_service
 
@@ -163,8 +163,8 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     The command waits until the agents have released their tasks. It then lists the branches that have not
     been merged, even if no agents were running.
 
-    After the next `tessera up`, agents continue their conversations. An agent that is configured as a plain
-    `command` starts its task again.
+    After the next `tessera up`, agents continue their conversations. An agent that is a script (`command` in
+    swarm.toml) has no conversation, so the script is rerun.
 
     --undo also removes the files that `tessera init` and `tessera up` added, including `swarm.toml` unless
     you committed it. Commits, unmerged branches and the store with its tasks are kept.
@@ -220,8 +220,8 @@ def open(store: Tessera, name: str) -> None:
     Press F12 to detach and leave the agent running.
 
     Otherwise, the command opens a copy of the conversation in the agent program (such as Claude Code). The
-    working agent does not see what you type there. It does share the files: while the task is unfinished,
-    edits in its worktree become part of the agent's work.
+    working agent does not see what you type there. However, both use the same worktree while the task is
+    unfinished, so your edits become part of the agent's work.
 
     \b
     Example:

@@ -87,7 +87,9 @@ def for_agents(
     try:
         resumes = tuple(msgspec.json.decode(text, type=Agents) for text in flags.resume)
     except msgspec.DecodeError as error:
-        raise InvalidRequest(f'--resume takes JSON like {{"program": "codex"}}: {error}') from None
+        raise InvalidRequest(
+            f'--resume takes an [[agents]] table of swarm.toml as JSON, like {{"program": "codex"}}: {error}'
+        ) from None
     return WorkerSpec(
         name,
         str(flags.repository.absolute()),
@@ -157,5 +159,5 @@ def _budgets(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:
     except msgspec.ValidationError:
         names = ", ".join(Budget.__struct_fields__)
         raise InvalidRequest(
-            f"--budget takes one of {names} with a number above 0, such as usd=200"
+            f"--budget takes NAME=NUMBER, such as usd=200. NUMBER must be above 0, and NAME one of {names}"
         ) from None

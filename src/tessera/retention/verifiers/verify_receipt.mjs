@@ -97,7 +97,10 @@ function checkResults(result, task, receipts) {
     }
     const found = sha256(canonical({ task_id, fencing_token, ok, output, error })).toString("hex");
     if (task_id !== task || !receipts.has(found)) {
-      throw new Failed(`the result of ${task_id} with token ${fencing_token} matches no receipt`);
+      throw new Failed(
+        `the result of ${task_id} (fencing token ${fencing_token}) matches no ` +
+          "receipt in the proof: the result was altered, or the proof is for another task",
+      );
     }
   }
   return `${results.length} results match their receipts`;
@@ -113,14 +116,17 @@ function* main(path, options) {
   const [size, root] = verifiedRoot(options.root === undefined ? proof.signed_root : readText(options.root), key);
   if (size !== proof.size) {
     throw new Failed(
-      `the root is for a tree of ${size} leaves, but the proof is for ${proof.size}: ` +
+      `the root is for a log of ${size} receipts, but the proof is for a log of ${proof.size}: ` +
         "create a new proof with `tessera retention proof TASK --json --root ROOT`",
     );
   }
   for (const receipt of proof.receipts) {
     const entry = `${proof.task_id} ${receipt.fencing_token} ${receipt.state} ${receipt.at} ${receipt.sha256 ?? "-"}`;
     if (!rootFromProof(entry, receipt.leaf, size, receipt.proof)?.equals(root)) {
-      throw new Failed(`leaf ${receipt.leaf}: the receipt or its proof does not match the signed root`);
+      throw new Failed(
+        `leaf ${receipt.leaf}: this receipt does not match the signed root hash. ` +
+          "The proof was altered, or the root is from another store",
+      );
     }
     yield `leaf ${receipt.leaf} of ${size}: ${entry}`;
   }

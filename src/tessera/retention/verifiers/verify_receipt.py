@@ -12,9 +12,9 @@ RESULT  A file with the saved output of `tessera tasks results TASK --json`. Eac
 Requires only Python. Exits 0 if the proof is valid, 1 if it is not (see the line that starts with FAILED),
 and 2 if the input cannot be read (see the line that starts with error).
 
-A leaf is the SHA-256 of a zero byte and five space-separated fields: task, token, state, time and receipt.
-The tree follows RFC 9162. A signed root has three lines (the tree's name, size and root hash), an empty
-line, and an Ed25519 signature (RFC 8032) of the three lines.
+Each leaf of the tree is the SHA-256 of a zero byte and five space-separated fields: task id, fencing token,
+state, time and receipt. The tree follows RFC 9162. A signed root has three lines (the tree's name, size and
+root hash), an empty line, and an Ed25519 signature (RFC 8032) of the three lines.
 """
 
 from __future__ import annotations
@@ -168,7 +168,7 @@ def main(args: argparse.Namespace) -> Iterator[str]:
     size, root = verified_root(note, key)
     if size != proof["size"]:
         raise Failed(
-            f"the root is for a tree of {size} leaves, but the proof is for {proof['size']}: "
+            f"the root is for a log of {size} receipts, but the proof is for a log of {proof['size']}: "
             "create a new proof with `tessera retention proof TASK --json --root ROOT`"
         )
     for entry, receipt in entries:
@@ -177,7 +177,10 @@ def main(args: argparse.Namespace) -> Iterator[str]:
         except (ValueError, TypeError):
             computed = None
         if computed != root:
-            raise Failed(f"leaf {receipt['leaf']}: the receipt or its proof does not match the signed root")
+            raise Failed(
+                f"leaf {receipt['leaf']}: this receipt does not match the signed root hash. "
+                "The proof was altered, or the root is from another store"
+            )
         yield f"leaf {receipt['leaf']} of {size}: {entry}"
     if args.result is not None:
         yield check_results(read_json(args.result), task, {receipt["sha256"] for receipt in receipts})
@@ -185,9 +188,9 @@ def main(args: argparse.Namespace) -> Iterator[str]:
 
 
 def check_results(result: Any, task: str, receipts: set[str | None]) -> str:
-    """Check that each result in the `--result` file hashes to one of `receipts`.
+    """Check that the SHA-256 of each saved task result is one of the hashes in `receipts`.
 
-    `result` is the file's parsed content. Return a summary line, or raise `Failed`.
+    `result` is the parsed JSON of this script's `--result` file. Return a summary line, or raise `Failed`.
     """
     result = result.get("results", result) if isinstance(result, dict) else result
     results = result if isinstance(result, list) else [result]
@@ -199,7 +202,8 @@ def check_results(result: Any, task: str, receipts: set[str | None]) -> str:
         computed = hashlib.sha256(canonical(fields).encode()).hexdigest()
         if fields["task_id"] != task or computed not in receipts:
             raise Failed(
-                f"the result of {fields['task_id']} with token {fields['fencing_token']} matches no receipt"
+                f"the result of {fields['task_id']} (fencing token {fields['fencing_token']}) matches no "
+                "receipt in the proof: the result was altered, or the proof is for another task"
             )
     return f"{len(results)} results match their receipts"
 
