@@ -52,7 +52,7 @@ def test_flipped_bit_is_reported(place: int, field: str, bit: int) -> None:
     [
         ({"payer_account_id": "0.0.1003"}, "running hash"),
         ({"payer_account_id": "me"}, "topic id"),
-        ({"consensus_timestamp": "soon"}, "consensus time"),
+        ({"consensus_timestamp": "soon"}, "nine decimal places"),
         ({"consensus_timestamp": TOPIC_OF_NINE[3].consensus_timestamp}, "not later"),
         (
             {"consensus_timestamp": timestamp(nanoseconds(TOPIC_OF_NINE[4].consensus_timestamp) + 1)},

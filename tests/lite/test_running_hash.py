@@ -65,7 +65,7 @@ def test_invalid_entity_ids_are_rejected(name: str) -> None:
 )
 def test_invalid_consensus_times_are_rejected(stamp: str) -> None:
     """A consensus time has exactly nine digits after the dot; none is filled up or cut off."""
-    with pytest.raises(ValueError, match="consensus time"):
+    with pytest.raises(ValueError, match="nine decimal places"):
         nanoseconds(stamp)
 
 

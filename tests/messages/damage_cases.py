@@ -106,8 +106,8 @@ def in_flight(sent: AgentFiles, *, upto: str) -> dict[str, object]:
 
 
 HEADS: dict[str, tuple[Damage, str]] = {
-    "missing": (lambda s: s.index.unlink(), "the sent-message ledger has files but no index.json"),
-    "rolled back": (lambda s: s.put_head(count=2, tip=s.chain()[1][0]), "ledger does not list message"),
+    "missing": (lambda s: s.index.unlink(), "has message files but no index.json"),
+    "rolled back": (lambda s: s.put_head(count=2, tip=s.chain()[1][0]), "does not list message"),
     "of another version": (lambda s: s.put_head(version=2), "unsupported ledger index version 2"),
     "without tip": (lambda s: s.put_head(tip=None), "the ledger index's count and latest entry disagree"),
     "without count": (lambda s: s.put_head(count=0), "the ledger index's count and latest entry disagree"),
@@ -119,9 +119,9 @@ HEADS: dict[str, tuple[Damage, str]] = {
         lambda s: s.put_head(tip=s.head()["tip"].upper()),
         "invalid latest entry in the ledger index",
     ),
-    "to a lost node": (lambda s: s.put_head(tip="0" * 64), "missing hash chain entry 000"),
-    "with one too many": (lambda s: s.put_head(count=4), "a hash chain entry is out of sequence"),
-    "with one too few": (lambda s: s.put_head(count=2), "a hash chain entry is out of sequence"),
+    "to a lost node": (lambda s: s.put_head(tip="0" * 64), "commits/0+.json is missing"),
+    "with one too many": (lambda s: s.put_head(count=4), "has position 3, expected 4"),
+    "with one too few": (lambda s: s.put_head(count=2), "has position 3, expected 2"),
     "corrupt": (lambda s: s.index.write_bytes(b"{"), "reading ledger index"),
     "empty": (lambda s: s.index.write_bytes(b""), "reading ledger index"),
     "a directory": (lambda s: replace_file(s.index, Path.mkdir), "index.json is not a regular file"),
@@ -132,22 +132,22 @@ HEADS: dict[str, tuple[Damage, str]] = {
     ),
 }
 ROWS: dict[str, tuple[Damage, str]] = {
-    "missing": (lambda s: row(s).unlink(), "ledger lists a missing message 1800000001000"),
-    "the newest missing": (lambda s: row(s, 2).unlink(), "ledger lists a missing message 1800000002000"),
-    "the first missing": (lambda s: row(s, 0).unlink(), "ledger lists a missing message 1800000000000"),
+    "missing": (lambda s: row(s).unlink(), "sent message is missing: .*/1800000001000"),
+    "the newest missing": (lambda s: row(s, 2).unlink(), "sent message is missing: .*/1800000002000"),
+    "the first missing": (lambda s: row(s, 0).unlink(), "sent message is missing: .*/1800000000000"),
     "extra": (
         lambda s: s.put(f"messages/{OTHER}.json", {**load(row(s)), "filename": OTHER}),
-        f"ledger does not list message {OTHER}",
+        f"does not list message {OTHER}",
     ),
     "substituted": (
         lambda s: edit_document(row(s), body="another\n"),
         "a sent message does not match its hash in the ledger: 1800000001000",
     ),
-    "swapped": (lambda s: row(s, 0).write_bytes(row(s, 1).read_bytes()), "does not match its file name"),
+    "swapped": (lambda s: row(s, 0).write_bytes(row(s, 1).read_bytes()), "it contains a different message"),
     "corrupt": (lambda s: row(s).write_bytes(row(s).read_bytes()[:-2]), "reading sent record"),
     "of another version": (lambda s: edit_document(row(s), version=3), "unsupported sent record version 3"),
     "with an unknown field": (lambda s: edit_document(row(s), more=1), "unknown field `more`"),
-    "not named .json": (lambda s: s.put("messages/x", b""), "unexpected sent record entry 'x'"),
+    "not named .json": (lambda s: s.put("messages/x", b""), "unexpected sent record 'x'"),
     "with a non-UTF-8 name": (
         lambda s: (s.directory("messages") / "\udcff").write_bytes(b""),
         "is not UTF-8",
@@ -158,31 +158,31 @@ ROWS: dict[str, tuple[Damage, str]] = {
         lambda s: (shutil.rmtree(s.directory("messages")), s.directory("messages").write_bytes(b"")),
         "Not a directory",
     ),
-    "all gone": (lambda s: shutil.rmtree(s.directory("messages")), "ledger lists a missing message"),
+    "all gone": (lambda s: shutil.rmtree(s.directory("messages")), "sent message is missing"),
 }
 NODES: dict[str, tuple[Damage, str]] = {
-    "missing": (lambda s: node(s).unlink(), "missing hash chain entry"),
-    "the newest missing": (lambda s: node(s, 0).unlink(), "missing hash chain entry"),
+    "missing": (lambda s: node(s).unlink(), "commits/.*json is missing"),
+    "the newest missing": (lambda s: node(s, 0).unlink(), "commits/.*json is missing"),
     "extra": (
         lambda s: s.put_node({**s.chain()[0][1], "ordinal": 9}),
-        "ledger does not list hash chain entry",
+        "is not part of the agent's history",
     ),
     "under another name": (
         lambda s: edit_document(node(s), ordinal=7),
-        "a hash chain entry does not match its file name",
+        "does not match the hash in its file name",
     ),
     "with a wrong ordinal": (
         lambda s: relink(s, 1, ordinal=7),
-        "out of sequence: .* has position 7, expected 2",
+        "has position 7, expected 2",
     ),
-    "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "missing hash chain entry 000"),
+    "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "commits/0+.json is missing"),
     "that ends too early": (
         lambda s: relink(s, 1, previous=None),
-        "does not match its index: it has 1 fewer",
+        "the history has 1 fewer",
     ),
-    "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "found an extra entry 000"),
+    "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "including commits/000"),
     "for one row twice": (lambda s: relink(s, 1, **same_row(s)), "lists a message twice"),
-    "for a lost row": (lambda s: relink(s, 1, filename=OTHER), f"ledger lists a missing message {OTHER}"),
+    "for a lost row": (lambda s: relink(s, 1, filename=OTHER), f"sent message is missing: .*/{OTHER}"),
     "for another row": (
         lambda s: relink(s, 1, rowDigest="0" * 64),
         "a sent message does not match its hash in the ledger",
@@ -190,12 +190,12 @@ NODES: dict[str, tuple[Damage, str]] = {
     "of another version": (lambda s: relink(s, 1, version=2), "unsupported hash chain entry version 2"),
     "with a path for a row": (lambda s: relink(s, 1, filename="../x"), "invalid hash chain entry filename"),
     "corrupt": (lambda s: node(s).write_bytes(b"[]"), "reading hash chain entry"),
-    "not named .json": (lambda s: s.put("commits/x", b""), "unexpected hash chain entry entry 'x'"),
+    "not named .json": (lambda s: s.put("commits/x", b""), "unexpected hash chain entry 'x'"),
 }
 KEYS: dict[str, tuple[Damage, str]] = {
-    "missing": (lambda s: receipt(s).unlink(), "key file is missing for message"),
-    "for two rows": (repeated_key, f"key file is missing for message: {OTHER}"),
-    "extra": (foreign_receipt, "no sent message uses the idempotency key in"),
+    "missing": (lambda s: receipt(s).unlink(), "idempotency key of message .* is missing"),
+    "for two rows": (repeated_key, f"idempotency key of message {OTHER} is missing"),
+    "extra": (foreign_receipt, "key for a message that is not in"),
     "for another row": (
         lambda s: edit_document(receipt(s), recordDigest="0" * 64),
         "does not match the sent message",
@@ -206,21 +206,21 @@ KEYS: dict[str, tuple[Damage, str]] = {
     ),
     "under another name": (
         lambda s: edit_document(receipt(s), key="other"),
-        "an idempotency key file does not match its name",
+        "wrong recipient or idempotency key",
     ),
     "of another version": (
         lambda s: edit_document(receipt(s), version=2),
         "unsupported idempotency key file version 2",
     ),
     "corrupt": (lambda s: receipt(s).write_bytes(b"\xff"), "reading idempotency key file"),
-    "not named .json": (lambda s: s.put("keys/x", b""), "unexpected idempotency key file entry 'x'"),
+    "not named .json": (lambda s: s.put("keys/x", b""), "unexpected idempotency key file 'x'"),
 }
 INTENTS: dict[str, tuple[Damage, str]] = {
     "two": (lambda s: (add_pending(s, 2), add_pending(s, 2, body="b")), "more than one message is pending"),
-    "not named .json": (lambda s: s.put("pending/x", b""), "unexpected pending message entry 'x'"),
+    "not named .json": (lambda s: s.put("pending/x", b""), "unexpected pending message 'x'"),
     "not named by a digest": (
         lambda s: s.put("pending/x.json", b""),
-        "a file in pending/ is not named after a hash:",
+        "must be named after their SHA-256 hash",
     ),
     "under another digest": (
         lambda s: s.put(f"pending/{'0' * 64}.json", load(row(s))),
@@ -229,11 +229,11 @@ INTENTS: dict[str, tuple[Damage, str]] = {
     "without filename": (lambda s: add_pending(s, 2, filename="x.md"), "invalid sent record filename"),
     "for an older row": (
         lambda s: add_pending(s, 1),
-        "active.json is missing for the sent message: 1800000001000",
+        "marks 1800000001000.* as unfinished",
     ),
     "for the newest row, but another": (
         lambda s: add_pending(s, 2, body="b"),
-        "does not match the ledger's latest entry",
+        "copies of the last sent message differ",
     ),
     "with the pointer to another": (
         lambda s: (add_pending(s, 2, True), edit_document(s.active, recordDigest="0" * 64)),
@@ -241,17 +241,17 @@ INTENTS: dict[str, tuple[Damage, str]] = {
     ),
     "a pointer alone, to nothing": (
         lambda s: s.put_active({**load(row(s)), "filename": OTHER}),
-        f"in-flight message {OTHER} is not recorded as sent",
+        f"partly sent message {OTHER} is lost",
     ),
     "a pointer alone, to an older row": (
         lambda s: s.put_active(load(row(s, 1))),
-        "before the latest message",
+        "active.json is out of date",
     ),
     "a pointer alone, to another row": (
         lambda s: s.put_active({**load(row(s, 2)), "body": "b"}),
         "does not match the sent message",
     ),
-    "both, for an older row": (lambda s: add_pending(s, 1, True), "before the latest message"),
+    "both, for an older row": (lambda s: add_pending(s, 1, True), "active.json is out of date"),
     "a corrupt pointer": (lambda s: s.active.write_bytes(b"{}"), "reading in-flight message"),
     "a pointer of another version": (
         lambda s: (s.put_active(load(row(s, 2))), edit_document(s.active, version=2)),

@@ -173,7 +173,7 @@ def test_symlinks_are_not_followed(mail: Mail, catalog: Path, tmp_path: Path) ->
 
 def test_missing_catalog_has_no_agents(tmp_path: Path) -> None:
     """A lookup does not create the catalog, and a file at the catalog's path is an error."""
-    with messages.open(tmp_path / "none") as mail, pytest.raises(NotFound, match="no catalog at"):
+    with messages.open(tmp_path / "none") as mail, pytest.raises(NotFound, match="no catalog"):
         mail.find(ALICE)
     assert not (tmp_path / "none").exists()
     (tmp_path / "file").write_bytes(b"")

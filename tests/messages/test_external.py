@@ -45,7 +45,7 @@ def test_idempotency_key_needs_a_ledger(external: Mail, catalog: Path) -> None:
     """A key or a forged header is rejected in both directions before anything is written."""
     before = snapshot(catalog)
     for sender, to in (("judge", ALICE), (ALICE, "judge")):
-        with pytest.raises(InvalidRequest, match="has no list of sent messages"):
+        with pytest.raises(InvalidRequest, match="idempotency_key: not supported"):
             external.send(sender, to, "x", idempotency_key="k")
         with pytest.raises(InvalidRequest):
             external.send(sender, to, "x", subject="a\nfrom-id: b")

@@ -79,17 +79,17 @@ def test_in_flight_message_is_not_damage(mail: Mail, ledger: AgentFiles, upto: s
 @pytest.mark.parametrize(
     ("damage", "expected_error"),
     [
-        (lambda s, n: s.put_node({**n, "ordinal": 9}), "ledger does not list hash chain entry"),
-        (lambda s, n: s.put_node({**n, "previous": None}), "ledger does not list hash chain entry"),
-        (lambda s, n: s.put_node({**n, "rowDigest": "0" * 64}), "ledger does not list hash chain entry"),
+        (lambda s, n: s.put_node({**n, "ordinal": 9}), "is not part of the agent's history"),
+        (lambda s, n: s.put_node({**n, "previous": None}), "is not part of the agent's history"),
+        (lambda s, n: s.put_node({**n, "rowDigest": "0" * 64}), "is not part of the agent's history"),
         (
             lambda s, n: edit_document(s.directory("messages") / f"{OTHER}.json", body="5"),
             "does not match the partly sent",
         ),
-        (lambda s, n: s.active.unlink(), "active.json is missing for the sent message"),
+        (lambda s, n: s.active.unlink(), "as unfinished, but it is not the latest"),
         (
             lambda s, n: s.put("messages/1800000009999-aaaaaa.md.json", b""),
-            "ledger does not list message",
+            "does not list message",
         ),
     ],
 )
@@ -138,17 +138,17 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: AgentFiles) -
     ("damage", "expected_error"),
     [
         (HEADS["missing"][0], "but no index.json"),
-        (HEADS["rolled back"][0], "ledger does not list message"),
+        (HEADS["rolled back"][0], "does not list message"),
         (HEADS["corrupt"][0], "reading ledger index"),
-        (HEADS["to a lost node"][0], "missing hash chain entry"),
-        (HEADS["with one too many"][0], "a hash chain entry is out of sequence"),
-        (ROWS["the newest missing"][0], "ledger lists a missing message"),
+        (HEADS["to a lost node"][0], "commits/.*json is missing"),
+        (HEADS["with one too many"][0], "but index.json counts 4"),
+        (ROWS["the newest missing"][0], "sent message is missing"),
         (
             lambda s: edit_document(row(s, 2), body="b"),
             "a sent message does not match its hash in the ledger",
         ),
         (INTENTS["two"][0], "more than one message is pending"),
-        (INTENTS["for an older row"][0], "active.json is missing for the sent message"),
+        (INTENTS["for an older row"][0], "as unfinished, but it is not the latest"),
         (INTENTS["a pointer alone, to nothing"][0], "its file in pending/ is missing"),
         (INTENTS["a pointer alone, to an older row"][0], "its file in pending/ is missing"),
         (INTENTS["with the pointer to another"][0], "does not match the sent message"),

@@ -258,7 +258,7 @@ def test_unreadable_metadata_is_an_error(legacy: Mail, catalog: Path, name: str,
         lambda: legacy.send(ALICE, "h.bob", "x"),
         legacy.migrate_ids,
     ):
-        with pytest.raises(LedgerDamaged, match=r"duplicate agent names|reading .*json"):
+        with pytest.raises(LedgerDamaged, match=r"id migration file|json is damaged|migrate-ids"):
             operation()
 
 

@@ -174,7 +174,7 @@ def test_out_of_range_clock_is_rejected(mail: Mail, world: World, alice: AgentFi
     """A time that does not fit in a filename fails the send before anything is pending."""
     world.now_us = 5_000_000
 
-    with pytest.raises(InvalidRequest, match="out of range for a filename"):
+    with pytest.raises(InvalidRequest, match="check the clock"):
         mail.send(ALICE, BOB, "one")
 
     assert alice.names("pending") == []
@@ -214,7 +214,7 @@ def test_a_new_filename_is_never_a_known_one(mail: Mail, bob: AgentFiles) -> Non
         bob.box("inbox", taken[0]).write_bytes(b"x")
         bob.box("archive", taken[1]).write_bytes(b"y")
         assert mail.send(ALICE, BOB, "hello") == "1800000000000-cccccc.md"
-        with pytest.raises(Unavailable, match="generated filename was taken"):
+        with pytest.raises(Unavailable, match="no unused filename"):
             mail.send(ALICE, BOB, "hello")
     finally:
         messages.sending.naming.fresh_filename = drawn

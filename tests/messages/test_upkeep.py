@@ -35,7 +35,7 @@ def test_message_to_a_deleted_agent_blocks_until_abandoned(
     interrupt_send(mail, world, point)
     shutil.rmtree(bob.home)
     for _ in range(2):
-        with pytest.raises(PendingStuck, match=r"0 agents have the id .*tessera message abandon"):
+        with pytest.raises(PendingStuck, match=r"but found 0.*tessera message abandon"):
             mail.send(ALICE, CAROL, "later")
     assert isinstance(mail.sent(ALICE).coverage, Partial)
     (name,) = alice.names("pending")
@@ -71,10 +71,10 @@ def test_abandon_requires_a_stuck_message(mail: Mail, world: World, alice: Agent
         mail.abandon(ALICE)
     assert not alice.path.exists()
     mail.send(ALICE, BOB, "one")
-    with pytest.raises(NotFound, match="no message is in flight"):
+    with pytest.raises(NotFound, match="no partly sent message"):
         mail.abandon(ALICE)
     interrupt_send(mail, world, "message.row")
-    with pytest.raises(InvalidState, match="does not block this agent from sending"):
+    with pytest.raises(InvalidState, match="the agent can keep sending"):
         mail.abandon(ALICE)
     mail.send(ALICE, BOB, "two")
     assert len(mail.sent(ALICE).messages) == 3
@@ -126,7 +126,8 @@ def test_inconsistent_row_fails_verification(
 
     assert len(mail.sent(ALICE).messages) == 1
     assert not report.ok
-    assert f"message {alice.rows()[0]['filename']} has inconsistent fields: {field};" in str(report.error)
+    assert f"{alice.rows()[0]['filename']}.json is damaged" in str(report.error)
+    assert str(report.error).endswith(f"filename or sender: {field}")
 
 
 def test_verification_changes_nothing(mail: Mail, catalog: Path, world: World) -> None:

@@ -197,7 +197,10 @@ def test_state_file_name_is_stable(directory: Path) -> None:
         ("[[rule]]\nname = 'a'\nwake = 'api'\ntext = '{secret}'", "secret"),
         ("[[rule]]\nname = 'a'\nwake = 'api'\ntext = '{queue.name}'", "{event}, {queue}"),
         ("[[rule]]\nname = 'a'\nwake = 'api'\ntext = '{}'", "positional"),
-        ("[[rule]]\nname = 'a'\nwake = 'api'\non = 'redy'", "'redy': expected one of ready, queue_defined"),
+        (
+            "[[rule]]\nname = 'a'\nwake = 'api'\non = 'redy'",
+            "'redy' in a rule's `on` field; valid events: ready, queue_defined",
+        ),
         ("[[rule]]\nname = 'A b'\nwake = 'api'", "name"),
         ("[[rule]]\nname = 'a'\nwake = 'api'\n[[rule]]\nname = 'a'\nwake = 'web'", "names must be unique"),
         ("not toml", "toml"),

@@ -49,8 +49,7 @@ _MESSAGE = re.compile(r"\{" + ",".join(f'"{name}":{form}' for name, form in _FOR
 class LiteClaim(Struct, frozen=True, gc=False):
     """An agent's request for a task, as written to the shared log that decides who asked first.
 
-    The message has `type`, `version`, and then these fields in the order of their declaration. Do not reorder
-    them.
+    Do not reorder the fields. They are encoded in this order, and readers of the log reject any other order.
     """
 
     claim_id: str
@@ -82,9 +81,9 @@ class Commitments:
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """Derive the id of a role's topic (its stream of claim messages) in the store's local log.
+        """Derive a stable id, of the form `0.0.N`, for the log of claims on one agent role's tasks.
 
-        The id has the form `0.0.N`, where N is 48 bits of the keyed hash of `role_id`.
+        This id is used when the log is kept in the store.
         """
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 
@@ -137,8 +136,8 @@ def encode(claim: LiteClaim) -> bytes:
     message = msgspec.json.encode(fields)
     if decode(message) is None:
         raise InvalidRequest(
-            "cannot encode the task claim: its id, fencing token, lease duration, timestamp or one "
-            "of its hashes is malformed or out of range"
+            "cannot encode the task claim, because a field is malformed or out of range: check the claim "
+            "id, hashes, fencing token, lease duration and timestamp"
         )
     return message
 

@@ -26,7 +26,7 @@ _BUSY = Rejected("rate_limited", retryable=True, retry_after_seconds=MISSED_RETR
 
 
 def claim_next(request: ClaimNext, log: OrderedLog = LOCAL) -> Operation[ClaimAnswer]:
-    """Claim the next task in a queue, moving on to another task if a rival agent is faster.
+    """Lease a queue's next task to an agent, trying another task if a rival agent is faster.
 
     Only a few tasks are tried. A retry with the same idempotency key returns the same lease, unless the lease
     has ended.
@@ -65,17 +65,17 @@ def _claim(request: ClaimRequest, log: OrderedLog) -> Operation[ClaimAnswer]:
 
 
 def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
-    """Compete for the task in `reserved`: append a claim to `log`, and store whether it won.
+    """Append an agent's claim to `log`, and grant the lease if no other agent claimed the task first.
 
-    The earliest valid claim in the log wins. Return None if the new entry cannot be read back in time.
-    `recover_claims` then finishes the claim later.
+    Return None if the new entry cannot be read back in time. The claim then stays unfinished until recovery
+    runs.
     """
     claim = reserved.claim
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
         yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
         raise Unavailable(
-            "cannot claim: the task's role does not trust the account that this store sends claims from: "
-            "add that account to the role's `accounts`",
+            "cannot claim the task, because its role accepts claims only from other senders: add this "
+            "store's account id to the role's `accounts`",
             definite=True,
         )
     try:
@@ -93,8 +93,5 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
 
 
 def payer_of(proof: Proof) -> str:
-    """Return the account id from `proof.transaction_id`, which has the form `account@time`.
-
-    That account sent the claim and, on the Hedera network, paid the fee.
-    """
+    """Return the sender's account id from `proof.transaction_id`, which has the form `account@time`."""
     return proof.transaction_id.partition("@")[0]

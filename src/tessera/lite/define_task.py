@@ -24,9 +24,10 @@ READ = EFFECT_RANK["read"]
 
 
 def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request: LiteTaskSpec) -> Enqueued:
-    """Add a task to a workspace's queue, for agents that have the required role and capabilities.
+    """Add a task to a queue that belongs to a workspace (tenant).
 
-    If the queue already has a task with this id, nothing changes.
+    Only agents with the required role and capabilities can claim the task. If the queue already has a task
+    with this id, nothing changes.
     """
     details = msgspec.json.encode(Details(title=request.title, brief=request.brief, input=request.input))
     brief = canonical(details, "", BRIEF_BYTES_MAX)
@@ -38,7 +39,10 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
             raise IdempotencyConflict("the task id is already in use: choose another")
         return EnqueuedBefore(task_id=known[request.task_id].task_id)
     if request.task_id is not None and removed_tasks.of_tasks(tx, [request.task_id]):
-        raise IdempotencyConflict("a removed task already used this id: choose a different id")
+        raise IdempotencyConflict(
+            "this id belonged to a task that has since been deleted, and ids cannot be reused: choose a "
+            "different id"
+        )
     depends_on = _dependencies(tx, request, known)
     requirement_key = (
         queue.queue,
@@ -71,19 +75,23 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
 
 
 def _queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
-    """Return the queue for a new task, after checking the ids in `request`.
+    """Return the queue that `request` adds a task to.
 
-    Raises `NotFound` unless the request's workspace contains both the queue and the required role.
+    Raises `NotFound` if the queue or `required_role_id` does not belong to the tenant `workspace_id`.
     """
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     queue = tasks.get_queue(tx, caller, request.queue_id)
     grants.require_task_access(caller, queue.name, LITE)
     if queue.workspace_id != request.workspace_id:
         raise NotFound(
-            f"queue {request.queue_id} is not in the workspace: assign the queue to the workspace first"
+            f"queue {request.queue_id} is not in workspace {request.workspace_id}: add it with `tessera "
+            "lite queue assign`"
         )
     if tx.one("role_named", workspace_id=request.workspace_id, role_id=request.required_role_id) is None:
-        raise NotFound("required_role_id: the role does not exist in the workspace: define it first")
+        raise NotFound(
+            "required_role_id: the role does not exist in the workspace: create the role with `tessera "
+            "lite role define`"
+        )
     return queue
 
 

@@ -65,9 +65,10 @@ def define_workspace(
 
 
 class RoleDefinition(Struct, frozen=True):
-    """A `DefineRole` request, plus a flag that says where task claims are logged.
+    """A `DefineRole` request, plus the service setting that is needed to validate its `topic_id`.
 
-    `is_local` is True for the store's own tables and False for the public Hedera network.
+    `is_local` is True if the service logs task claims in its own database, and False if it uses the public
+    Hedera ledger.
     """
 
     request: DefineRole
@@ -77,8 +78,9 @@ class RoleDefinition(Struct, frozen=True):
 def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]:
     """Create or update a role, such as `reviewer`, that agents can have and tasks can require.
 
-    Each role has its own log of task claims, called a topic, which cannot be changed later. If the service
-    logs claims on the public Hedera ledger, a new role requires `topic_id`. Otherwise, omit `topic_id`.
+    Claims on a role's tasks are recorded in a log, called a topic. If the service keeps these logs on the
+    public Hedera ledger, a new role requires `topic_id`. Otherwise, omit `topic_id`. A role cannot switch to
+    a different topic later.
     """
     return (yield VerbStep(_DEFINE_ROLE, RoleDefinition(request, log.is_local)))
 
@@ -103,11 +105,15 @@ def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRo
     local_topic = Commitments(bytes.fromhex(workspace.secret)).topic(request.role_id)
     topic_id = request.topic_id or (local_topic if before is None else before.topic_id)
     if before is not None and topic_id != before.topic_id:
-        raise InvalidState("topic_id: a role's topic cannot be changed: define a new role instead")
+        raise InvalidState(
+            "topic_id: an existing role cannot switch to another topic (log of claims): omit `topic_id`, "
+            "or define a new role"
+        )
     taken: RoleRow | None = tx.one("role_of_topic", topic_id=topic_id)
     if taken is not None and (taken.workspace_id, taken.role_id) != (request.workspace_id, request.role_id):
         raise IdempotencyConflict(
-            "topic_id: the topic is already used by another role: give each role its own topic"
+            "topic_id: another role already logs its task claims to this topic: create a new topic with "
+            "`tessera lite topic`"
         )
     if before is None and definition.is_local != (topic_id == local_topic):
         raise InvalidRequest(f"topic_id: {_TOPIC_NOT_ALLOWED if definition.is_local else _TOPIC_REQUIRED}")
@@ -136,7 +142,7 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
         raise InvalidState("the queue belongs to another workspace and cannot be moved: define a new queue")
     if queue.workspace_id is None and tx.one("has_tasks", queue=queue.queue).value:
         raise InvalidState(
-            "this queue has already had tasks, so it cannot join a workspace: define a new queue"
+            "only a queue that has never had tasks can be assigned to a workspace: define a new queue"
         )
     runtime.reach("assign_queue.read")
     if queue.workspace_id == request.workspace_id:

@@ -21,10 +21,10 @@ from tessera.storage.port import Transaction
 
 
 def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
-    """Return a page of the log of attempts to claim tasks that require a given role.
+    """Return one page of a role's claim log.
 
-    The page starts after the sequence number `after`. Requires an admin key, or a key of the workspace
-    (tenant) that has the role.
+    The log records each attempt by an agent to claim one of the role's tasks. The page starts after the
+    sequence number `after`. Requires an admin key, or a key of the role's workspace (tenant).
 
     Messages have the same format as on the public Hedera ledger. If the log is kept there but the service is
     not configured for Hedera, the request fails with `unavailable`.
@@ -53,7 +53,7 @@ def topic_of_role(
     if not visible:
         raise NotFound("the role does not exist")
     if len(visible) > 1:
-        raise InvalidRequest("workspace_id: required, because several workspaces have a role with this id")
+        raise InvalidRequest("workspace_id: required, because `role_id` matches roles in several workspaces")
     topic = visible[0]
     return topic, is_local_topic(tx, topic.workspace_id, topic.role_id, topic.topic_id)
 
@@ -63,8 +63,8 @@ def workspace_secret(
 ) -> WorkspaceSecret:
     """Return the secret that an auditor needs to read a workspace's log of task claims.
 
-    The log contains only keyed hashes of task and agent ids, and this secret is the key. It can be read only
-    with direct access to the store, not with an API key.
+    The log hides task and agent ids by hashing them with this secret. Reading the secret requires direct
+    access to the store. An API key is not enough.
     """
     grants.require_owner(caller)
     workspace = workspace_views.require_workspace(tx, caller, request.workspace_id)

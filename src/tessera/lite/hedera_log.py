@@ -1,8 +1,8 @@
 """An ordered log on the public Hedera ledger, read through a mirror node (Hedera's read API).
 
 A signed message has a fixed transaction id, and Hedera accepts each id at most once. Retries therefore reuse
-the signed message, and cannot create duplicates. Hedera reports the message's position first. Its timestamp
-can be read from the mirror node a few seconds later.
+the signed message, and cannot create duplicates. When Hedera accepts a message, it returns the sequence
+number. The timestamp becomes available from the mirror node a few seconds later.
 
 Retries happen here, not in Hedera's SDK. Avoid passing on the SDK's error messages, because they can contain
 private keys.
@@ -60,7 +60,7 @@ class HederaLog:
         """Append a claim message to a Hedera topic, and wait until the message can be read back.
 
         Return `(proof, messages)`. `proof` says where the new message is in the topic. `messages` starts
-        after the sequence number `after` and ends with the new message. It is None on timeout.
+        after the sequence number `after` and ends with the new message. On timeout, `messages` is None.
         """
         proof = yield from self.append(topic_id, message)
         return proof, (yield from wait_for_rows(self, topic_id, after, proof.sequence_number))
@@ -144,8 +144,8 @@ class HederaLog:
                     log.error("topic %s: node and mirror disagree on row %d", topic_id, row.sequence_number)
                 elif placed is not None and row.sequence_number == placed.sequence_number:
                     raise Unavailable(
-                        "Hedera accepted the claim, but its read API (mirror node) shows a different "
-                        "message at the claim's sequence number: check that TESSERA_LITE_MIRROR serves the "
+                        "cannot confirm the claim, because Hedera's read API shows a different message in "
+                        "its place: check that TESSERA_LITE_MIRROR and TESSERA_HEDERA_NETWORK refer to the "
                         "same network"
                     )
         return None

@@ -34,8 +34,7 @@ _DECODER = msgspec.json.Decoder(_Page)
 def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[TopicMessage]:
     """Read up to `limit` messages of a Hedera topic, starting after the sequence number `after`.
 
-    Reading stops at the first gap in the sequence numbers, because the missing message could be the one that
-    claimed a task first.
+    Reading stops at the first gap in the sequence numbers, so the result never skips a message.
     """
     rows: list[TopicMessage] = []
     while len(rows) < limit:
@@ -44,8 +43,8 @@ def rows_of(mirror: Mirror, topic_id: str, after: int, limit: int) -> list[Topic
             break
         if page[-1].sequence_number <= after:
             raise Unavailable(
-                "cannot read the topic: the Hedera mirror node returned the same page instead of the "
-                "next one",
+                "cannot read the log of claims, because Hedera's read API returned the same page instead "
+                "of the next one: try again, or set TESSERA_LITE_MIRROR to another server",
                 definite=True,
             )
         consecutive = [row for number, row in enumerate(page, after + 1) if row.sequence_number == number]
@@ -108,7 +107,7 @@ class Mirror:
 
 
 class MirrorLog:
-    """A read-only view of the task claims that were logged on the public Hedera ledger.
+    """A read-only client for the log of which agent asked for which task, on the Hedera public ledger.
 
     Auditors can use it without a Hedera account or private key.
     """
@@ -135,12 +134,15 @@ class MirrorLog:
     def make_topic(self) -> Operation[str]:
         """Raise `InvalidRequest`, because this log is read-only."""
         yield from ()
-        raise InvalidRequest("cannot create a topic: a mirror node is read-only")
+        raise InvalidRequest(
+            "cannot create a topic with a read-only Hedera client: set TESSERA_LITE_LOG=hedera, "
+            "TESSERA_HEDERA_ACCOUNT and TESSERA_HEDERA_KEY_FILE"
+        )
 
     def payer(self) -> Operation[str]:
-        """Return the id of the account whose claim messages an audit should trust.
+        """Return the id of the Hedera account that is expected to have sent the log's messages.
 
-        This is the `account` passed to the constructor. The default is an id derived from the store's id.
+        If the constructor got no `account`, return a placeholder id that is derived from the store's id.
         """
         if self._account is not None:
             return self._account

@@ -87,7 +87,7 @@ class Network:
         submit_key: str | None = None,
         fee_hbar_max: float = 1.0,
     ) -> None:
-        """Configure the connection.
+        """Set up a client for the Hedera public ledger, without connecting yet.
 
         Args:
             network: A public network's name, or a mapping from each node's `host:port` to its account.
@@ -182,10 +182,10 @@ class Network:
         return Placed(receipt.topic_sequence_number, bytes(receipt.topic_running_hash))
 
     def create_topic(self) -> str:
-        """Create a Hedera topic and return its id.
+        """Create a topic (an append-only message stream) on Hedera, and return its id.
 
-        Only this connection's submit key can write to the topic. The topic has no memo, because memos are
-        public.
+        Writing to the topic requires the constructor's `submit_key`. The topic's description is left empty,
+        because it would be public.
         """
         transaction = TopicCreateTransaction(submit_key=self._submit_key.public_key())
         try:

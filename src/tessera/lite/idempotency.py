@@ -64,8 +64,8 @@ def previous_response(
 
     Return `Pending` if a claim with the same key is in progress, or None if the new claim should proceed.
 
-    One request may try several tasks, all under the same key. `last` is the claim id of its previous try,
-    which is not treated as a duplicate.
+    A request that loses one task to another agent may try the next task. Pass the lost claim's id as `last`,
+    so that the new try is not mistaken for a duplicate.
     """
     row: RequestRow | None = tx.one(
         "request_keyed",
@@ -115,7 +115,7 @@ def save_response(
 ) -> None:
     """Store the response to a claim that got no lease, so that a repeated request gets the same response.
 
-    A rejection is kept for a day. Any other response is kept for its `retry_after_seconds`.
+    `Rejected` is kept for a day. `NoTasks` and `Missed` are kept for their `retry_after_seconds`.
     """
     seconds = CLAIM_REPLAY_SECONDS if isinstance(answer, Rejected) else answer.retry_after_seconds
     save_request(

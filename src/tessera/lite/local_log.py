@@ -46,17 +46,15 @@ class LocalLog:
         return result[0]
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append `message` to the log `topic_id`, and read back the messages that precede it.
+        """Append `message` to the log `topic_id`, and read the log up to the new message.
 
         Return `(proof, messages)`. `proof` says where the new message is in the log. `messages` starts after
         the sequence number `after` and ends with the new message.
-
-        A long backlog is read after the write transaction, so that other writes are not delayed.
         """
         check_appendable(topic_id, message)
         result: AppendResult = yield VerbStep(_APPEND, AppendMessage(topic_id, message, after))
         proof, rows = result
-        if rows is None:
+        if rows is None:  # Too many to read in the write transaction without delaying other writes.
             rows = yield from wait_for_rows(self, topic_id, after, proof.sequence_number)
         return proof, rows
 
@@ -72,8 +70,8 @@ class LocalLog:
         """Raise `InvalidRequest`, because local topics are created automatically on the first append."""
         yield from ()
         raise InvalidRequest(
-            "cannot create a topic, because the local log creates topics automatically: to create one on "
-            "Hedera, set TESSERA_LITE_LOG=hedera"
+            "there is no need to create a topic, because the local log creates topics automatically; to "
+            "use the Hedera ledger instead, set TESSERA_LITE_LOG=hedera"
         )
 
     def close(self) -> None:
@@ -125,8 +123,7 @@ class _Placed(TopicMessageRow, frozen=True):
 class _TopicTail:
     """The in-memory state of one topic (message stream) during a batch of appends.
 
-    It holds the topic's latest sequence number and hash. It also caches recent messages, because an append
-    can ask for the messages that precede it.
+    It holds the topic's latest sequence number and hash, and a cache of recent messages.
     """
 
     def __init__(self, tx: Transaction, topic_id: str, requests: Sequence[AppendMessage]) -> None:

@@ -80,12 +80,13 @@ class WorkspaceRef(Model, frozen=True):
 class DefineRole(Model, frozen=True):
     """A request to create or update an agent role, such as `reviewer`. Omitted fields stay unchanged.
 
-    Task claims can be logged on the public Hedera ledger for auditing. In that case, `topic_id` names the
-    role's message stream there. Otherwise, omit it. `accounts` lists the accounts that are trusted to write
-    claims to the log. By default, only the account that this store writes from is trusted.
-
-    `lease_seconds` is the default lease duration for the role's tasks. If it is null, the queue's setting
-    applies.
+    Attributes:
+        topic_id: The Hedera topic (public log) that records claims on the role's tasks. Omit it
+            unless the service is configured for the Hedera ledger.
+        lease_seconds: The default lease duration for the role's tasks. If null, the queue's
+            setting applies.
+        accounts: The ids of the senders, such as `0.0.1234`, whose claims count as valid, with or
+            without Hedera. By default, only this store's own claims count.
     """
 
     workspace_id: WorkspaceId
@@ -186,10 +187,11 @@ class _Attempt(Model, frozen=True):
 
 
 class ClaimNext(_Attempt, frozen=True, kw_only=True):
-    """A request to claim the next task in a workspace's queue for an agent.
+    """An agent's request to claim the next task in a queue.
 
-    `role_ids` defaults to all of the agent's roles. Repeating the request with the same `idempotency_key`
-    returns the original response.
+    `role_ids` limits the choice to tasks that require one of these roles, such as `reviewer`. It defaults to
+    all of the agent's roles. Repeating the request with the same `idempotency_key` returns the original
+    response.
     """
 
     queue_id: KnownId
@@ -262,9 +264,10 @@ ClaimAnswer = Claimed | NoTasks | Missed | Rejected
 
 
 class ListClaims(Model, frozen=True):
-    """A request to list claims, oldest first, optionally filtered by workspace, topic, state or task.
+    """A request to list agents' attempts to claim tasks, oldest first.
 
-    `after` is the last claim id of the previous page.
+    `workspace_id`, `topic_id`, `state` and `task_id` are optional filters. `after` is the last claim id of
+    the previous page.
     """
 
     workspace_id: WorkspaceId | None = None
@@ -307,8 +310,10 @@ class Claims(Answer, frozen=True):
 class Recovered(Answer, frozen=True):
     """The result of finishing task claims that were interrupted, for example by a crash.
 
-    `claimed` counts the claims that got their task, `missed` those that lost to another agent, and `void`
-    those that were cancelled.
+    Attributes:
+        claimed: The number of claims that got their task.
+        missed: The number of claims that lost to another agent.
+        void: The number of claims that were cancelled.
     """
 
     claimed: int
@@ -322,10 +327,10 @@ AccountId = Annotated[str, Meta(pattern=names.ENTITY_PATTERN)]
 
 
 class Proof(Answer, frozen=True):
-    """The position and hash with which an auditor can find a task claim in the claim log.
+    """A reference to the audit log entry that records an agent's claim on a task.
 
     `status` changes from `pending` to `verified` once Tessera has read the entry back and checked its hash.
-    Until then, `consensus_timestamp` is provisional.
+    Until then, the entry's time (`consensus_timestamp`) is provisional.
     """
 
     status: Literal["pending", "verified"]
@@ -406,10 +411,10 @@ class TopicMessages(Answer, frozen=True):
 
 
 class TopicRows(Model, frozen=True):
-    """A request for a page of the log of attempts to claim tasks that require a given role.
+    """A request for one page of a role's claim log.
 
-    `after` is the sequence number to start after. `workspace_id` is required if `role_id` exists in several
-    workspaces.
+    The log records each attempt by an agent to claim one of the role's tasks. `after` is the sequence number
+    to start after. `workspace_id` is required if `role_id` exists in several workspaces.
     """
 
     role_id: KnownId
@@ -423,7 +428,7 @@ class TopicVerified(Answer, frozen=True):
 
     Attributes:
         rows: The number of log entries checked.
-        contests: How many times agents competed for a task, even if only one agent took part.
+        contests: The number of winning claims in the log.
         claims: The number of stored claims that were compared with the log.
         unseen: The number of stored claims that have not appeared in the log yet.
         finding: The first problem found, if any.

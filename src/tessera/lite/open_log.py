@@ -37,7 +37,8 @@ def log_of(settings: LogSettings, runtime: Runtime) -> OrderedLog:
     mirror = settings.lite_mirror or PUBLIC_MIRRORS.get(settings.hedera_network)
     if mirror is None:
         raise InvalidRequest(
-            "TESSERA_LITE_MIRROR: a mirror node's URL is required for a private Hedera network"
+            "TESSERA_LITE_MIRROR: required for a private Hedera network: set it to the URL of the "
+            "network's read API (mirror node)"
         )
     submit = settings.hedera_submit_key_file
     network = Network(

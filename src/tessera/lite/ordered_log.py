@@ -1,4 +1,4 @@
-"""The interface of the ordered log, which picks the winner when agents claim the same task.
+"""The interface of the append-only log that records which agent claimed a task first.
 
 The log is kept either in the store's own tables or on Hedera, a public ledger.
 """
@@ -37,11 +37,11 @@ class OrderedLog(Protocol):
         """The maximum number of tasks that an agent may compete for in one `claim_next` call."""
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Durably append `message` to the stream `topic_id`, and read back what precedes it.
+        """Durably append `message` to the stream `topic_id`, and read the stream up to the new message.
 
         Return `(proof, messages)`. `proof` says where the new message is in the stream. `messages` starts
-        after the sequence number `after` and ends with the new message, so it shows who claimed a task first.
-        It is None if the append succeeded but cannot be read back yet.
+        after the sequence number `after` and ends with the new message. If the append succeeded but cannot be
+        read back yet, `messages` is None.
 
         Raises `InvalidRequest` unless the message has 1 to 1,024 bytes. Raises `Unavailable` with
         `definite=False` if it is unknown whether the message was appended.
@@ -63,10 +63,7 @@ class OrderedLog(Protocol):
         """
 
     def payer(self) -> Operation[str]:
-        """Return the account id under which this store writes to the log.
-
-        The Hedera ledger calls a message's sender the payer.
-        """
+        """Return the account id, such as `0.0.1234`, that appears as the sender of appended messages."""
 
 
 class LazyLog:
@@ -89,11 +86,11 @@ class LazyLog:
         return self._settings().lite_contests
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
-        """Append `message` to the stream `topic_id`, and read back what precedes it.
+        """Append `message` to the stream `topic_id`, and read the stream up to the new message.
 
         Return `(proof, messages)`. `proof` says where the new message is in the stream. `messages` starts
-        after the sequence number `after` and ends with the new message. It is None if the messages cannot all
-        be read yet.
+        after the sequence number `after` and ends with the new message. If that range cannot be read in full
+        yet, `messages` is None.
         """
         return self._log().enter(topic_id, message, after)
 
@@ -143,7 +140,8 @@ def rows_through(
         page = yield from log.read(topic_id, after, min(PAGE_MAX, sequence_number - after))
         if not page:
             raise Unavailable(
-                "the claim was sent but cannot be read back from the log yet: try again in a few seconds"
+                "the claim was sent, but its outcome is unknown because it cannot be read back from the "
+                "log yet: try again in a few seconds"
             )
         rows += page
         after = page[-1].sequence_number

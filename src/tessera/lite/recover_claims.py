@@ -44,8 +44,8 @@ class InterruptedClaim(Struct, frozen=True):
 
     Attributes:
         claim: The stored claim, whose outcome has not been recorded.
-        accounts: The accounts trusted to write claims. Empty means only this store's account.
-        is_local: True if the claim log is in the store, and False if it is on the Hedera network.
+        accounts: The senders whose entries in the claim log count. Empty means only this store.
+        is_local: True if the claim log is in the store, and False if it is on the Hedera ledger.
     """
 
     claim: ClaimRow
@@ -63,13 +63,13 @@ class RecoveryWork(Struct, frozen=True):
 def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
     """Resolve task claims that are still unfinished after a minute, for example after a crash.
 
-    Agents claim a task by writing to a shared log, so the log shows each claim's outcome. The earliest claim
-    gets the lease, which the agent can fetch by retrying with the same idempotency key.
+    Agents claim a task by writing to a shared log, and the earliest claim gets the lease. The winner can
+    fetch its lease by retrying with the same idempotency key.
 
-    A claim that is missing from the log could still arrive. All open claims on that task are therefore
-    cancelled, and agents compete for it again. Claims whose log cannot be read are left for the next run.
+    If a claim is missing from the log, it is cancelled along with its unfinished rivals, and agents can claim
+    the task again. If the log cannot be read, the claim is left for the next run.
 
-    This also deletes expired idempotency records, and checks unverified claims against the log.
+    This also deletes expired idempotency records, and checks recent claims against the log's hashes.
     """
     work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
     outcomes: Counter[int] = Counter()
@@ -120,8 +120,7 @@ def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
 def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:
     """Read `log` up to the entry for `claim`, to see whether another agent claimed the task first.
 
-    Earlier entries that cannot concern this attempt (up to `claim.after_sequence`) are skipped. If `claim`
-    never reached the log, reading continues to the end.
+    Reading starts after `claim.after_sequence`. If `claim` is not in the log, reading continues to the end.
     """
     rows: list[TopicMessage] = []
     after = claim.after_sequence
@@ -140,10 +139,10 @@ def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) ->
 
 
 def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
-    """Work out whether `claim` won its task, and return the outcome to store.
+    """Work out whether `claim` was the first claim on its task, and return the outcome to store.
 
-    `rows` are log entries, and should end with the entry for `claim`. If they do not, the outcome is that
-    `claim` never reached the log.
+    `rows` are entries from the log of task claims. Unless the last entry belongs to `claim`, the claim is
+    treated as never sent.
     """
     message = decode(claim.message.encode())
     if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):

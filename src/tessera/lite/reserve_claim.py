@@ -1,7 +1,7 @@
 """The first step of a claim: check permissions and choose a task.
 
-The claim is stored as `reserved`. The next step writes it to a shared log, where the earliest claim gets the
-task.
+The claim is stored as `reserved`, but the task is not locked, so other agents may choose it too. Later steps
+decide which agent gets the task.
 """
 
 from __future__ import annotations
@@ -65,10 +65,11 @@ class Reserve(Struct, frozen=True):
 
 
 class Reserved(Struct, frozen=True):
-    """A claim that has chosen its task but has not been written to the claim log yet.
+    """An agent's claim on a chosen task, ready to be appended to the log that orders rival claims.
 
-    `task` is the hashed task id, as it appears in the log. `accounts` lists the accounts that are trusted to
-    write claims to the log. If it is empty, only this store's account is trusted.
+    Attributes:
+        task: The hashed task id, as it appears in the log.
+        accounts: The senders whose log entries count. Empty means only this store.
     """
 
     claim: ClaimRow
@@ -82,7 +83,9 @@ def reserve_claim(
     """Choose a task for the agent, and store the agent's intent to claim it.
 
     The task is not locked yet, so other agents can still compete for it. If no task is chosen, return a
-    response that says why, such as `NoTasks`. A repeated request gets its earlier response, or `Pending`.
+    response that says why, such as `NoTasks`.
+
+    A repeated request gets the original response. While the original is still in progress, return `Pending`.
     """
     target = _resolve_target(tx, caller, reserve.request)
     if isinstance(target, Rejected):
@@ -219,7 +222,7 @@ def _no_task(tx: Transaction, target: ClaimTarget, reserve: Reserve) -> NoTasks 
 def _build_claim(
     tx: Transaction, runtime: Runtime, caller: Caller, target: ClaimTarget, task: TaskRow, reserve: Reserve
 ) -> Reserved:
-    """Build the database row and the log entry for an attempt to claim `task`.
+    """Build the database row and the claim message for an agent's attempt to claim `task`.
 
     Both contain the fencing token that the lease will have if the attempt succeeds.
     """

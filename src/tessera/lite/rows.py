@@ -41,8 +41,8 @@ class AgentRow(Row, frozen=True):
 class ClaimRow(Row, frozen=True):
     """One attempt by an agent to claim a task.
 
-    The fields from `sequence_number` onward locate the attempt in the audit log of claims. They are None
-    until that position is recorded.
+    The attempt is also written to an audit log. `sequence_number` and the other details of that log entry are
+    None until the write is recorded.
     """
 
     claim_id: str
@@ -112,9 +112,9 @@ class TopicMessageRow(Row, frozen=True):
 
 
 class RoleTopic(Row, frozen=True):
-    """An agent role, with the id of the topic (message stream) that logs claims on its tasks.
+    """An agent role, such as `reviewer`, and the id of its log of task claims (`topic_id`).
 
-    `accounts` is a JSON array of the accounts that are trusted to write to the topic.
+    `accounts` is a JSON array of the senders whose log entries count, such as `["0.0.1234"]`.
     """
 
     topic_id: str
@@ -124,9 +124,9 @@ class RoleTopic(Row, frozen=True):
 
 
 class PlacedClaim(Row, frozen=True):
-    """A stored task claim, with its position in the audit log of claims.
+    """An agent's attempt to claim a task, with the sequence number and hash of its audit log entry.
 
-    An audit rebuilds the expected log entry from this row, and compares it with the real entry.
+    `tessera lite verify` rebuilds the expected entry from this row, and compares it with the real entry.
     """
 
     claim_id: str

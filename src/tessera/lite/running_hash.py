@@ -1,8 +1,10 @@
-"""The hash chain of the claim log, identical to the Hedera ledger's running hash (version 3).
+"""The hash chain that makes the log of task claims tamper-evident.
 
 Each message's hash covers the previous hash, so the latest hash reveals whether any earlier message was
-changed, removed or reordered. Hedera serializes the hash's input with Java's ObjectOutputStream, and the
-constants below reproduce that format.
+changed, removed or reordered.
+
+The algorithm is the running hash (version 3) of Hedera, a public ledger. Hedera serializes the hash's input
+with Java's ObjectOutputStream, and the constants below reproduce that format.
 
 References: `ConsensusSubmitMessageHandler.updateRunningHashAndSequenceNumber` in hiero-consensus-node, and
 chapter 6 of the Java Object Serialization Specification.
@@ -61,7 +63,10 @@ def nanoseconds(stamp: str) -> int:
     seconds, _, nanos = stamp.partition(".")
     digits = seconds + nanos
     if len(nanos) != 9 or not seconds or not digits.isascii() or not digits.isdigit():
-        raise ValueError("a consensus time must be seconds, a dot and nine digits")
+        raise ValueError(
+            "a Hedera timestamp must be seconds with exactly nine decimal places, such as "
+            "1700000000.000000042"
+        )
     return int(digits)
 
 

@@ -34,7 +34,7 @@ class Settle(Struct, frozen=True):
 
     Attributes:
         claim_id: The agent's claim.
-        proof: The claim's position in the shared log of claims, or None if it never arrived there.
+        proof: The receipt for appending the claim to the audit log, or None if it was not appended.
         winner: The id of the earliest valid claim on the task, if any.
     """
 
@@ -57,11 +57,8 @@ class Settled(Struct, frozen=True):
 def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
     """Record a claim's outcome, and lease the task to the agent if its claim came first.
 
-    The first claim can still fail, for example if the queue was paused meanwhile. A claim can also get lost
-    on its way to the shared log. In both cases, the task's fencing token is incremented. That cancels all
-    open claims on the task, so agents can compete again.
-
-    A claim whose outcome is already recorded is left unchanged.
+    The lease can still be refused, for example if the queue was paused meanwhile. Agents must then claim the
+    task again. A claim whose outcome is already recorded is left unchanged.
     """
     claim: ClaimRow = tx.one("claim_named", claim_id=settle.claim_id)
     if claim.state != RESERVED:
@@ -74,6 +71,9 @@ def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Sett
     brief = briefs.intact(tx, task) if why is None else None
     if why is None and brief is None:
         raise Overdue(partial(overdue.settle_unreadable, task.serial))
+    # If the winner is refused the lease, its entry is still first in the log, so no rival can win. A claim
+    # that went missing could likewise turn up first. In both cases, the fencing token is incremented below.
+    # Claims name the token that they compete for, so this cancels them all and starts a new contest.
     voids = is_open and (settle.proof is None or why not in (None, "lost"))
     state = CLAIMED if why is None else MISSED if why == "lost" and settle.proof is not None else VOID
     after = _settled(claim, state, tx.now, settle.proof, runtime)

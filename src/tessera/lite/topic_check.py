@@ -19,9 +19,9 @@ from tessera.lite.winner import Winners, claim_of
 
 
 class TopicCheck:
-    """An audit that compares a log of task claims with the claims in the store.
+    """An audit that compares the append-only log of task claims with the claims in the store.
 
-    Feed it one page at a time: pass the log entries to `rows`, then the stored claims to `claims`.
+    For each page of the log, call `rows()` with its entries, then `claims()` with the matching stored claims.
     """
 
     def __init__(self, topic_id: str, trusted: Collection[str]) -> None:
@@ -66,10 +66,10 @@ class TopicCheck:
         return None
 
     def end(self, sequence_number: int, running_hash: bytes | None) -> str | None:
-        """Check that the audit reached the end of the log, so that no entries were cut off.
+        """Check that no entries are missing from, or were added to, the end of the log of task claims.
 
-        The arguments describe the last entry, as the store recorded it. Return a description of the mismatch,
-        or None.
+        `sequence_number` and `running_hash` describe the expected last entry. Return a description of the
+        problem, or None.
         """
         last = self.chain.sequence_number
         if last < sequence_number:
@@ -81,7 +81,7 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that every winning claim in the current page of the log also exists in the store.
+        """Check that the store knows the first claim on each task in the page last passed to `rows()`.
 
         `known` holds the ids of the stored claims. Return a description of the first problem, or None.
         """

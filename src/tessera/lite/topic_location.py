@@ -1,7 +1,7 @@
-"""Determine whether a log of task claims is kept in the store or on the public Hedera ledger.
+"""Determine where a topic (a log of agents' claims on tasks) is kept.
 
-The location is derived from the log's id (`topic_id`), not from the process's settings. A misconfigured
-process therefore cannot write to the wrong place.
+A topic is either in the store or on Hedera, a public ledger. The location is determined from the topic's id,
+so all processes agree on it even if their settings differ.
 """
 
 from __future__ import annotations
@@ -21,10 +21,9 @@ _NETWORK_NOT_CONFIGURED: Final = (
 
 
 def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: str) -> bool:
-    """Return True if a topic (a stream of claim messages) is kept in the store, not on Hedera.
+    """Return True if the claim log `topic_id` is kept in the store, not on the public Hedera ledger.
 
-    Either of two signs is enough: `topic_id` is the id that the store would generate for this role, or the
-    store already holds messages for the topic.
+    A log is local if its id was derived from `role_id`, or if the store already holds messages for it.
     """
     workspace: WorkspaceRow = tx.one("workspace_named", workspace_id=workspace_id)
     if topic_id == Commitments(bytes.fromhex(workspace.secret)).topic(role_id):
@@ -34,10 +33,9 @@ def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: s
 
 
 def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
-    """Return the log that holds a topic (message stream), or None if it cannot be reached.
+    """Choose the backend for reading a topic (message stream): the store's own tables, or `log`.
 
-    A local topic is always reachable. A topic on the Hedera ledger is reachable only if `log`, the configured
-    log, is a Hedera log.
+    Return None if the topic is remote but `log` is local.
     """
     if topic_is_local:
         return LOCAL
@@ -45,10 +43,9 @@ def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
 
 
 def require_log(log: OrderedLog, topic_is_local: bool) -> OrderedLog:
-    """Return the log that holds a topic (message stream), or raise `Unavailable`.
+    """Choose the backend for reading a topic (message stream): the store's own tables, or `log`.
 
-    A local topic is always reachable. A topic on the Hedera ledger is reachable only if `log`, the configured
-    log, is a Hedera log.
+    Raises `Unavailable` if the topic is remote but `log` is local.
     """
     found = log_for(log, topic_is_local)
     if found is None:

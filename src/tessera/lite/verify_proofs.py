@@ -31,7 +31,7 @@ log = logging.getLogger("tessera.lite")
 
 
 class PendingProofs(Struct, frozen=True):
-    """A page of task claims that have not been compared with the audit log yet.
+    """A page of unverified proofs. A proof is the position and hash of a task claim's log entry.
 
     `start` is the log entry after which checking resumes, or None to start at the beginning.
     """
@@ -41,9 +41,9 @@ class PendingProofs(Struct, frozen=True):
 
 
 class ProofsAfter(Struct, frozen=True):
-    """A request for the task claims that have not been compared with the audit log yet.
+    """A request for the unverified proofs in the log `topic_id`, past the sequence number `after`.
 
-    `after` is the position in the log to start after.
+    A proof is the stored position and hash of a log entry.
     """
 
     topic_id: str
@@ -92,10 +92,10 @@ def _verify_topic(topic_id: str, ordered_log: OrderedLog) -> Operation[int]:
 def _check_proofs(
     chain: Chain, proofs: list[PendingProof], ordered_log: OrderedLog
 ) -> Operation[tuple[list[VerifiedProof], bool]]:
-    """Check stored task claims (`proofs`) against their entries in `ordered_log`.
+    """Check `proofs`, the stored positions and hashes of log entries, against `ordered_log`.
 
-    Return the matching claims, and a flag that is False if checking stopped early. It stops at an entry that
-    is not available yet or has a wrong hash.
+    Return `(verified, complete)`. `verified` lists the proofs that match their entries. `complete` is False
+    if an entry is not available yet or the hash chain is broken.
     """
     wanted = {proof.sequence_number: proof for proof in proofs}
     last = proofs[-1].sequence_number
@@ -145,9 +145,10 @@ def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 
 
 def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
-    """Return the next page of task claims that have not been compared with the audit log yet.
+    """Return the next page of proofs that have not been verified yet.
 
-    The result also gives the log entry after which checking should resume.
+    A proof is the stored position and hash of a task claim's log entry. The result also includes the last
+    verified entry before the page, from which the hash chain can be continued.
     """
     grants.require_admin(caller)
     proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)

@@ -53,13 +53,13 @@ class LocatedTopic(Struct, frozen=True):
 def verify_topics(
     topic_id: str | None, log: OrderedLog, progress: ProgressCallback
 ) -> Operation[TopicsVerified]:
-    """Audit one log of task claims (a topic), or all of them if `topic_id` is None.
+    """Audit one topic (a log of task claims), or all topics if `topic_id` is None.
 
-    Each log is replayed from the start, to check its hashes and find which agent claimed each task first. The
-    results are compared with the stored claims. `log` is used only for topics on the Hedera network.
-    `progress` is called after each batch of entries.
+    Each topic is replayed from the start, to check its hashes and find which agent claimed each task first.
+    The results are compared with the stored claims.
 
-    Raises `NotFound` if `topic_id` is unknown.
+    `log` is the client for reading topics that are kept outside the store. `progress` is called after each
+    batch of entries. Raises `NotFound` if `topic_id` is unknown.
     """
     topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
@@ -130,10 +130,10 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
 
 
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
-    """Check stored claims that lie beyond the end of the audit log. Return `(count, problem)`.
+    """Check `claims` whose entries were not found because the log of task claims ended too early.
 
-    New claims can take a while to appear in the log, so they are only counted. If a claim was seen in the log
-    before, the log has lost data, and `problem` says so.
+    That is normal for new claims, since reads can lag behind writes, so return `(len(claims), None)`. But if
+    one of the claims was verified earlier, the log has lost data. In that case, return `(0, error message)`.
     """
     for claim in claims:
         if claim.proof_status != PENDING:
@@ -144,9 +144,9 @@ def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
 def topics_to_verify(
     tx: Transaction, runtime: Runtime, caller: Caller, request: str | None
 ) -> list[LocatedTopic]:
-    """Return the topic (stream of claim messages) with the id `request`, or all topics if None.
+    """List the topics (logs of task claims) to audit, and whether each is kept in the store.
 
-    Each result says whether the topic is kept in the store or on Hedera.
+    `request` is a topic id, or None for all topics.
     """
     grants.require_admin(caller)
     topics: list[RoleTopic] = tx.all("topics_of_roles", topic_id=request)
@@ -163,9 +163,9 @@ def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 
 
 def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
-    """Return the highest sequence number that any stored claim has in a topic, or 0.
+    """Return the position of the last entry in an audit log that a stored task claim refers to.
 
-    `request` is the id of the topic (a stream of claim messages).
+    `request` is the log's id. Return 0 if no claim refers to the log.
     """
     grants.require_admin(caller)
     return tx.one("last_place", topic_id=request).value
@@ -174,7 +174,7 @@ def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 def claims_placed(
     tx: Transaction, runtime: Runtime, caller: Caller, request: SequenceRange
 ) -> list[PlacedClaim]:
-    """List the store's claims for a range of positions in the audit log.
+    """List the stored task claims whose audit log entries are in the requested range.
 
     Each row includes the values needed to rebuild the claim's log entry.
     """

@@ -1,15 +1,14 @@
-"""Determine which agent gets a task, using only the claim messages in the ordered log.
+"""Determine which agent gets a task when several agents claim it.
 
-Every reader of the log therefore reaches the same result. Each claim names a task and the fencing token of
-the lease that it wants. Claims with the same task and token compete. A set of competing claims is called a
-contest. In each contest, the valid message with the lowest sequence number wins.
+Agents append their claims to a shared log, and the earliest valid claim wins. Only the log is consulted, so
+every reader reaches the same result.
 
-A message is valid only if it comes from a trusted account, holds a well-formed claim and was not split into
-chunks by the Hedera network. It must also reach the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A
-claim that misses this deadline can never win, so it can be abandoned safely.
+A task can be leased many times, so each claim names the task's next fencing token. Claims with the same task
+and token are rivals, and form a "contest". An old claim therefore cannot win a later lease.
 
-After a lease expires, the next lease has a higher fencing token, so earlier messages cannot win the task
-again.
+A claim is valid only if it is well-formed, has a trusted sender and arrived in one piece. It must also reach
+the log within `CLAIM_MESSAGE_SECONDS_MAX` of its creation. A late claim can never win, so it can be abandoned
+safely.
 """
 
 from __future__ import annotations
@@ -38,8 +37,8 @@ class Won(Struct, frozen=True, gc=False):
 def claim_of(row: TopicMessage, trusted: Collection[str]) -> LiteClaim | None:
     """Decode a log message as an agent's claim on a task.
 
-    Return None if the message is malformed, was split into chunks, or was not sent by a `trusted` account.
-    Also return None if it was logged more than `CLAIM_MESSAGE_SECONDS_MAX` after its creation.
+    Return None if the message is malformed, was split into chunks, or has a sender that is not in `trusted`.
+    Also return None if the message took longer than `CLAIM_MESSAGE_SECONDS_MAX` to reach the log.
     """
     if row.payer_account_id not in trusted:
         return None
@@ -60,9 +59,9 @@ class Winners:
         self.found: dict[Contest, Won] = {}
 
     def see(self, sequence_number: int, claim: LiteClaim) -> bool:
-        """Record a valid claim, and return True if it is the earliest seen so far for its task.
+        """Record a valid claim, and return True if it is the earliest so far among its rivals.
 
-        Only claims with the same fencing token are compared.
+        Rivals are claims that ask for the same lease: the same task and the same next fencing token.
         """
         contest = (claim.task, claim.fencing_token)
         best = self.found.get(contest)
@@ -88,11 +87,12 @@ def winners(rows: Iterable[TopicMessage], trusted: Collection[str]) -> dict[Cont
 def winner(
     rows: Iterable[TopicMessage], trusted: Collection[str], task: str, fencing_token: int
 ) -> Won | None:
-    """Return the earliest claim in the log entries `rows` for `task` and `fencing_token`, or None.
+    """Find the claim that came first for one lease on a task, or return None.
 
-    `task` is the hashed task id. An entry is ignored if it is malformed, was logged too long after its
-    creation, or has a sender that is not in `trusted`. `rows` must have no gaps, and must start at or before
-    the first entry for this task and token.
+    `task` (the hashed task id) and `fencing_token` identify the lease. `rows` are log entries. They must have
+    no gaps, and must start at or before the first claim for this lease.
+
+    Entries that are malformed, arrived late or have a sender outside `trusted` are ignored.
     """
     commitment = task.encode()  # rows without this commitment need not be decoded
     return winners((row for row in rows if commitment in row.message), trusted).get((task, fencing_token))

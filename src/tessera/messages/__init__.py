@@ -15,15 +15,15 @@ __all__ = ["AgentId", "Mail", "Message", "open"]
 
 
 def open(path: str | Path, *, runtime: Runtime | None = None, external: str | None = None) -> Mail:
-    """Open a mail catalog, the directory that holds the agents and their messages.
+    """Open a mail catalog, the directory where agents' mailboxes are kept.
 
     Nothing is created on disk until an agent is added or a message is sent.
 
     Args:
         path: The catalog directory. It does not have to exist yet.
         runtime: The source of time and randomness. Defaults to the system's.
-        external: The name of an extra mailbox for a test harness. Messages to or from it are
-            delivered, but not recorded in the sender's history.
+        external: The name of an extra mailbox, through which a test harness can exchange mail with
+            agents. Such mail is not recorded in the sender's history.
 
     Returns:
         A `Mail` object. Close it when done, or use it as a context manager.

@@ -21,10 +21,10 @@ from tessera.messages.sending import recipient_of
 
 
 class AbandonedMessage(Struct, frozen=True):
-    """A half-sent message that the sender gave up on, or would give up on in a dry run.
+    """The result of `abandon`: the message whose send was interrupted.
 
-    `delivered` is True if the recipient has the message, and None if the recipient's mailboxes cannot be
-    checked.
+    The interruption may have come after delivery. `delivered` says whether the recipient has the message, and
+    is None if the recipient's mailboxes cannot be checked.
     """
 
     filename: str
@@ -57,7 +57,7 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
                 catalog.runtime.reach("message.abandoned")
             return AbandonedMessage(record.filename, record.to, record.subject, record.body, delivered)
     except FileNotFoundError as error:
-        raise NotFound(f"agent {sender.agent.shown} has never sent anything") from error
+        raise NotFound(f"nothing to abandon: agent {sender.agent.shown} has never sent anything") from error
     except OSError as error:
         raise Unavailable(f"could not abandon the interrupted send: {error.strerror}") from error
 
@@ -65,12 +65,12 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
 def _in_flight(ledger: Ledger) -> Record:
     intent = ledger.intent()
     if intent.record is None:
-        raise NotFound("nothing to abandon: no message is in flight")
+        raise NotFound("nothing to abandon: the agent has no partly sent message")
     intent.require_consistent()
     if ledger.row(intent.record.filename) is not None:
         raise InvalidState(
-            f"message {intent.record.filename} was already delivered, so it cannot be abandoned: it "
-            "does not block this agent from sending"
+            f"nothing to abandon: message {intent.record.filename} was already delivered, and the agent can "
+            "keep sending"
         )
     return intent.record
 
@@ -84,10 +84,9 @@ def _delivered(catalog: Catalog, record: Record) -> bool | None:
 
 
 def _move(ledger: Ledger, record: Record) -> None:
-    """Move a message's record from the `pending` directory to `abandoned`.
+    """Delete `active.json`, then move `record` from the `pending` directory to `abandoned`.
 
-    `active.json` points to the record, so it is removed first. Otherwise, a crash could leave it pointing to
-    a missing file.
+    In the opposite order, a crash could leave `active.json` pointing to a missing file.
     """
     pending = ledger.directory(PENDING)
     assert pending is not None

@@ -47,7 +47,8 @@ class Catalog:
         """The root directory of all mail. Raises `NotFound` if it does not exist."""
         if self._root is None:
             raise NotFound(
-                f"no catalog at {self.path}: create it with `tessera message agents add HOST.ADDRESS`"
+                f"no catalog (mail directory) at {self.path}: to create it, add the first agent with "
+                "`tessera message agents add HOST.ADDRESS`"
             )
         return self._root
 
@@ -76,7 +77,7 @@ class Catalog:
         return addresses.resolve(self.book(), wanted, self.path)
 
     def contested(self) -> legacy_identities.Contested:
-        """Map each name that several agents once shared to the ids generated for those agents.
+        """Return the old agent names that were not unique, each with the ids generated to replace it.
 
         Such names date from before agents had unique ids.
         """

@@ -20,10 +20,11 @@ _DIRECTORIES_MAX: Final = 1_000  # Per host and address.
 
 
 def add(catalog: Catalog, bus_address: str, name: str | None = None, id: str | None = None) -> Subject:
-    """Create an agent and its mailboxes at `HOST.ADDRESS`. The id defaults to a new UUIDv7.
+    """Create an agent and its mailboxes at `bus_address`, such as `laptop.reviewer`.
 
-    The address of a moved or retired agent can be reused. Raises `InvalidState` if the address or id is in
-    use, and may raise `InvalidRequest` or `Unavailable`.
+    `id` defaults to a new UUIDv7. The address of a moved or retired agent can be reused.
+
+    Raises `InvalidState` if the address or id is in use, and may raise `InvalidRequest` or `Unavailable`.
     """
     host, address = split(bus_address)
     with _locked(catalog) as (root, book):
@@ -48,16 +49,16 @@ def add(catalog: Catalog, bus_address: str, name: str | None = None, id: str | N
 
 
 def move(catalog: Catalog, wanted: str, bus_address: str) -> Subject:
-    """Rename an agent, as from `laptop.ann` to `laptop.bob`, keeping its id and mail.
+    """Change the address of the agent `wanted` to `bus_address`, keeping its id and mail.
 
-    Raises `InvalidRequest` for a different host, and may raise `NotFound`, `AmbiguousAgent`, `InvalidState`
-    or `Unavailable`.
+    The host must stay the same: in `laptop.ann`, the host is `laptop`. Raises `InvalidRequest` otherwise. May
+    also raise `NotFound`, `AmbiguousAgent`, `InvalidState` or `Unavailable`.
     """
     host, address = split(bus_address)
     with _locked(catalog) as (_, book):
         subject = addresses.resolve(book, wanted, catalog.path)
         if subject.agent.retired:
-            raise InvalidState(f"agent {subject.agent.known_id} is retired")
+            raise InvalidState(f"agent {subject.agent.known_id} is retired, so it has no address to change")
         if host != subject.agent.host:
             raise InvalidRequest(
                 f"agent {subject.agent.known_id} cannot move off host {subject.agent.host!r}: "
@@ -81,11 +82,10 @@ def migrate_ids(catalog: Catalog) -> list[Subject]:
     """Assign an id to each agent that lacks one, and return the agents that changed.
 
     An agent's existing name, such as `laptop.ann`, becomes its id. If a retired and an active agent share a
-    name, the retired one gets a UUIDv7 instead. The UUIDs are saved first, so an interrupted run resumes with
-    the same ids.
+    name, the retired one gets a UUIDv7 instead. An interrupted run can be repeated, and assigns the same ids.
 
-    Raises `AmbiguousAgent`, before writing anything, if it is unclear which agent keeps a shared name. May
-    also raise `LedgerDamaged` or `Unavailable`.
+    Raises `AmbiguousAgent`, before writing anything, if a conflict remains, such as two active agents with
+    the same name. May also raise `LedgerDamaged` or `Unavailable`.
     """
     with _locked(catalog) as (root, book):
         if book.faults:
@@ -126,7 +126,7 @@ def _locked(catalog: Catalog) -> Iterator[tuple[Directory, Book]]:
         with file_lock.exclusive(root, catalog.runtime):
             yield root, agents.read_book(root)
     except OSError as error:
-        raise Unavailable(f"the mail catalog {catalog.path} cannot be changed: {error.strerror}") from error
+        raise Unavailable(f"the mail directory {catalog.path} cannot be changed: {error.strerror}") from error
 
 
 def _require_free(book: Book, host: str, address: str, ignore: Subject | None = None) -> None:
@@ -163,7 +163,8 @@ def _fresh_ids(catalog: Catalog, book: Book, contested: legacy_identities.Contes
         if len(keepers) > 1 or (live and legacy in used):
             places = ", ".join(entry.place for entry in unmigrated)
             raise AmbiguousAgent(
-                f"several agents are named {legacy!r}, but only one can keep that name as its id: {places}"
+                f"cannot assign ids, because several agents are named {legacy!r} and would get the same id: "
+                f"check the agent.json files in {places}"
             )
         keeper = next(iter(keepers), None)
         recorded = sorted(contested.get(legacy, frozenset()) - used)

@@ -116,7 +116,10 @@ class Directory:
             if not stat.S_ISREG(status.st_mode):
                 raise LedgerDamaged(f"{self.where(name)} is not a regular file")
             if status.st_size > MESSAGE_FILE_BYTES_MAX:
-                raise LedgerDamaged(f"{self.where(name)} is larger than {MESSAGE_FILE_BYTES_MAX:,} bytes")
+                raise LedgerDamaged(
+                    f"{self.where(name)} is larger than {MESSAGE_FILE_BYTES_MAX:,} bytes, the limit for a "
+                    "mail file"
+                )
             content = os.read(fd, status.st_size + 1)
             while len(content) < status.st_size and (more := os.read(fd, status.st_size)):
                 content += more

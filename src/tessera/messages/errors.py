@@ -6,7 +6,7 @@ from tessera.core.errors import TesseraError
 
 
 class LedgerDamaged(TesseraError):
-    """A mail file is missing or damaged. Restore only the file that the error names from a backup.
+    """A mail file is missing or damaged. Restore just that file from a backup.
 
     Restoring the whole directory would drop the messages that were sent after the backup. This error is also
     raised if a file cannot be read, for example because of its permissions.

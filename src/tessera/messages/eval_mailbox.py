@@ -1,7 +1,7 @@
-"""The external mailbox, through which a test harness exchanges messages with agents.
+"""A mailbox through which a test harness can exchange messages with agents.
 
-`TESSERA_EVAL_REQUESTER` sets its name. Messages to or from it are delivered normally, but do not appear in
-any agent's list of sent messages.
+It is called "external" because its owner is not an agent. `TESSERA_EVAL_REQUESTER` sets its name. Messages to
+or from it are delivered normally, but do not appear in any agent's list of sent messages.
 """
 
 from __future__ import annotations
@@ -18,32 +18,33 @@ from tessera.messages.sending import Draft
 
 
 def is_mailbox_name(name: str) -> bool:
-    """Return True if `name` is a valid directory name for a test harness's mailbox.
+    """Return True if `name` is a single path component other than `agents`.
 
-    The name must be a single path component other than `agents`.
+    Such a name is valid for a mailbox in the mail directory's root, next to `agents/`.
     """
     return naming.is_component(name) and name != AGENTS
 
 
 def open_boxes(catalog: Catalog, name: str) -> Boxes:
-    """Open the `inbox` and `archive` of `name`, a mailbox that belongs to no agent.
+    """Open the `inbox` and `archive` of `name`, the mailbox that a test harness uses to mail agents.
 
     Raises `NotFound` if the inbox is missing. It is never created implicitly.
     """
     if not is_mailbox_name(name):
         raise InvalidRequest(
-            f"{name!r} cannot name the external mailbox: use a single directory name other than 'agents', "
-            "made of ASCII letters, digits, _ and -"
+            f"invalid name {name!r} for a test harness's mailbox: use only ASCII letters, digits, _ and -, "
+            "and not the reserved name 'agents'"
         )
     home = catalog.root.sub_or_none(name)
     if home is None:
         raise NotFound(
-            f"no external mailbox {name!r} in catalog {catalog.path}: create the directory {name}/inbox there"
+            f"the test harness's mailbox {name!r} does not exist: create the directory {name}/inbox in "
+            f"{catalog.path}"
         )
     with home, ExitStack() as stack:
         inbox = home.sub_or_none(INBOX)
         if inbox is None:
-            raise NotFound(f"the external mailbox {name!r} has no inbox: create an `inbox` directory in it")
+            raise NotFound(f"the mailbox {name!r} has no inbox: create an `inbox` directory in it")
         stack.enter_context(inbox)
         archive = home.sub_or_none(ARCHIVE)
         if archive is not None:
@@ -56,14 +57,13 @@ def send(catalog: Catalog, sender: Subject | str, to: Subject | str, draft: Draf
 
     For the harness, pass the name of its mailbox (`TESSERA_EVAL_REQUESTER`) as `sender` or `to`.
 
-    No copy is kept in the sender's history, so duplicates cannot be detected. A draft with an idempotency key
-    therefore raises `InvalidRequest`. May also raise `NotFound` or `Unavailable`.
+    Idempotency keys are not supported, and raise `InvalidRequest`. May also raise `NotFound` or
+    `Unavailable`.
     """
     draft.validate()
     if draft.idempotency_key is not None:
         raise InvalidRequest(
-            "idempotency_key: an external mailbox has no list of sent messages to check for duplicates: "
-            "omit the key"
+            "idempotency_key: not supported for mail to or from a test harness: omit the key"
         )
     try:
         with ExitStack() as stack:
@@ -106,6 +106,6 @@ def _deliver(catalog: Catalog, boxes: Boxes, content: bytes) -> str:
             continue
         return filename
     raise Unavailable(
-        "the message was not sent, because every randomly generated filename was taken: try again",
+        "the message was not sent, because no unused filename could be found for it: try again",
         definite=True,
     )

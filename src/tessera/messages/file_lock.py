@@ -70,7 +70,7 @@ def _acquire(directory: Directory, flags: int, runtime: Runtime, seconds: float)
         try:
             status = os.fstat(fd)
             if not stat.S_ISREG(status.st_mode):
-                raise LedgerDamaged(f"{directory.where(NAME)} is not a regular file")
+                raise LedgerDamaged(f"the lock file {directory.where(NAME)} is not a regular file")
             _wait(fd, directory, flags == os.O_RDONLY, runtime, deadline_us)
             if _is_current(directory, status.st_ino):
                 return fd

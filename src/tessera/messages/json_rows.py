@@ -15,18 +15,18 @@ class Unavailable(Struct, frozen=True, tag_field="_tag", tag="unavailable"):
 
 
 class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
-    """A marker that a list of sent messages has no gaps after a start time.
+    """The status of a complete list of sent messages.
 
-    `since` is that time, in Unix milliseconds.
+    The list includes every message sent from the time `since`, in Unix milliseconds.
     """
 
     since: int
 
 
 class Partial(Struct, frozen=True, tag_field="_tag", tag="partial"):
-    """Marks a list of sent messages as possibly incomplete, because a send has not finished.
+    """The status of a list of sent messages that may be incomplete, because a send has not finished.
 
-    `pending` is the number of unfinished sends. `since` is the time at which the list starts.
+    `pending` is the number of unfinished sends. `since` is when the recording of sent messages began.
     """
 
     since: int
@@ -61,8 +61,8 @@ class SentMessageRow(Struct, frozen=True, rename=_NAMES):
 class SentMessages(Struct, frozen=True):
     """The output of `sent --json`: an agent's sent messages.
 
-    `coverage` says how complete the list is: the time at which it starts, and whether a message is still
-    being sent.
+    `coverage` says when the recording of sent messages began, and whether an unfinished send may be missing
+    from the list.
     """
 
     coverage: Coverage

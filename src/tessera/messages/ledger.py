@@ -5,9 +5,9 @@ The ledger is the agent's `resources/sent` directory:
 - `index.json`: the start time, the message count and the newest entry of the hash chain
 - `active.json`: the filename and hash of the message that is being sent
 - `pending/`: the content of the message that is being sent
-- `messages/`: one `Record` (or "row") per sent message
-- `commits/`: the hash chain, with one `Node` per sent message
-- `keys/`: one `Receipt` per idempotency key, which points to the message sent with that key
+- `messages/`: a copy of each sent message
+- `commits/`: the hash chain, with one entry per sent message
+- `keys/`: one file per idempotency key, which points to the message sent with that key
 """
 
 from __future__ import annotations
@@ -35,8 +35,9 @@ SUFFIX: Final = ".json"
 class Intent:
     """What is saved on disk about a send in progress, so that it can be resumed after a crash.
 
-    `record` is the message, read from `pending/`. `active` is its filename and hash, read from `active.json`.
-    Either is None if its file is absent.
+    Attributes:
+        active: The message's filename and hash, or None if `active.json` is absent.
+        record: The full message, or None if `pending/` is empty.
     """
 
     active: Active | None = None
@@ -54,15 +55,15 @@ class Intent:
         """
         if self.active is not None and self.record is not None and self.active != as_active(self.record):
             raise LedgerDamaged(
-                "active.json does not match the pending message in "
-                f"pending/{ledger_documents.digest(self.record)}.json"
+                "the files of an interrupted send disagree: active.json does not match the pending message "
+                f"in pending/{ledger_documents.digest(self.record)}.json"
             )
 
 
 class Ledger:
     """An agent's sent-message ledger: the files that record each message it has sent.
 
-    Subdirectories of `sent` are opened lazily and created only by writers.
+    `sent` is the directory that holds these files. Reading never creates anything in it.
     """
 
     def __init__(self, sent: Directory) -> None:
@@ -111,13 +112,14 @@ class Ledger:
         """
         if self.intent().open or any(self.names(name) for name in (MESSAGES, COMMITS, KEYS)):
             raise LedgerDamaged(
-                f"the sent-message ledger has files but no index.json: {self.sent.where(INDEX)} is missing"
+                f"the index of the agent's sent messages is missing: {self.sent.path} has message files but "
+                "no index.json"
             )
 
     def intent(self) -> Intent:
-        """Read the files of the message that is being sent. Both fields are None if there is none.
+        """Read the saved state of the send in progress, from `active.json` and `pending/`.
 
-        Raises `LedgerDamaged` or `OSError`.
+        Return an empty `Intent` if no send is in progress. Raises `LedgerDamaged` or `OSError`.
         """
         raw = self.sent.read_or_none(ACTIVE)
         where = f"in-flight message {self.sent.where(ACTIVE)}"
@@ -134,13 +136,14 @@ class Ledger:
         stem = _stem(name, "pending message")
         if not naming.is_digest(stem):
             raise LedgerDamaged(
-                f"a file in pending/ is not named after a hash: {self.sent.path}/pending/{name}"
+                f"unexpected file {self.sent.path}/pending/{name}: files in this directory must be named "
+                "after their SHA-256 hash"
             )
         record = self._parsed(PENDING, name, Record, "pending message")
         assert record is not None
         if ledger_documents.digest(record) != stem:
             raise LedgerDamaged(
-                f"the pending message does not match its hash: {self.sent.path}/pending/{name}"
+                f"{self.sent.path}/pending/{name} is damaged: its content does not match its hash"
             )
         return record
 
@@ -149,7 +152,8 @@ class Ledger:
         row = self._parsed(MESSAGES, filename + SUFFIX, Record, "sent record")
         if row is not None and row.filename != filename:
             raise LedgerDamaged(
-                f"a sent message does not match its file name: {self.sent.path}/messages/{filename}.json"
+                f"{self.sent.path}/messages/{filename}.json is damaged: it contains a different message, "
+                f"{row.filename}"
             )
         return row
 
@@ -161,20 +165,21 @@ class Ledger:
         node = self._parsed(COMMITS, name + SUFFIX, Node, "hash chain entry")
         if node is not None and ledger_documents.digest(node) != name:
             raise LedgerDamaged(
-                f"a hash chain entry does not match its file name: {self.sent.path}/commits/{name}.json"
+                f"{self.sent.path}/commits/{name}.json is damaged: its content does not match the hash in "
+                "its file name"
             )
         return node
 
     def receipt(self, name: str) -> Receipt | None:
-        """Read the file that maps an idempotency key to its message, or return None if it is missing.
+        """Look up which message was sent with an idempotency key. Return None if the key is unused.
 
         `name` is the hash of the pair `[recipient, key]`. Raises `LedgerDamaged` or `OSError`.
         """
         receipt = self._parsed(KEYS, name + SUFFIX, Receipt, "idempotency key file")
         if receipt is not None and ledger_documents.key_digest(receipt.to, receipt.key) != name:
             raise LedgerDamaged(
-                "an idempotency key file does not match its name: "
-                f"{self.sent.path}/keys/{name}.json is for a different recipient or key"
+                f"{self.sent.path}/keys/{name}.json is damaged: it contains the wrong recipient or "
+                "idempotency key"
             )
         return receipt
 
@@ -193,17 +198,20 @@ class Ledger:
     def tip(self, index: Index) -> tuple[Node, Record] | None:
         """Return the newest hash chain entry and its message record, or None if the ledger is empty.
 
-        Only these two files are validated, not the whole chain. Raises `LedgerDamaged` or `OSError`.
+        Older entries are not validated. Raises `LedgerDamaged` or `OSError`.
         """
         if index.tip is None:
             return None
         node = self.node(index.tip)
         if node is None:
-            raise LedgerDamaged(f"missing hash chain entry {index.tip}.json in {self.sent.path}/commits")
+            raise LedgerDamaged(
+                f"the history of sent messages is damaged: {self.sent.path}/commits/{index.tip}.json is "
+                "missing"
+            )
         if node.ordinal != index.count:
             raise LedgerDamaged(
-                f"a hash chain entry is out of sequence: {self.sent.path}/commits/{index.tip}.json "
-                f"has position {node.ordinal}, but index.json counts {index.count} messages"
+                f"the history of sent messages is damaged: {self.sent.path}/commits/{index.tip}.json says "
+                f"that the last message is number {node.ordinal}, but index.json counts {index.count}"
             )
         return node, self.committed_row(node)
 
@@ -215,8 +223,7 @@ class Ledger:
         row = self.row(node.filename)
         if row is None:
             raise LedgerDamaged(
-                f"the sent-message ledger lists a missing message {node.filename}.json in "
-                f"{self.sent.path}/messages"
+                f"the saved copy of a sent message is missing: {self.sent.path}/messages/{node.filename}.json"
             )
         if ledger_documents.digest(row) != node.row_digest:
             raise LedgerDamaged(
@@ -235,25 +242,28 @@ class Ledger:
 
 def _stem(name: str, label: str) -> str:
     if not name.endswith(SUFFIX):
-        raise LedgerDamaged(f"unexpected {label} entry {name!r} in the sent-message ledger: not a .json file")
+        raise LedgerDamaged(
+            f"unexpected {label} {name!r} under the agent's resources/sent directory: not a .json file"
+        )
     return name.removesuffix(SUFFIX)
 
 
 def require_newest(record: Record, newest: Record | None) -> None:
-    """Check that a leftover file in `pending/` is a copy of the most recently sent message.
+    """Raise `LedgerDamaged` unless `record` equals `newest`, the most recently sent message.
 
-    `record` is the leftover. Each send cleans up after the previous one, so any other leftover raises
-    `LedgerDamaged`.
+    `record` is a working copy that a crashed send left behind. Every send first removes such copies, so a
+    copy of an older message indicates damage.
     """
     if newest is None or newest.filename != record.filename:
         raise LedgerDamaged(
-            f"active.json is missing for the sent message: {record.filename} still has a copy in "
-            f"pending/{ledger_documents.digest(record)}.json"
+            "the agent's history of sent messages is damaged: "
+            f"pending/{ledger_documents.digest(record)}.json marks {record.filename} as unfinished, but it "
+            "is not the latest message"
         )
     if newest != record:
         raise LedgerDamaged(
-            f"pending/{ledger_documents.digest(record)}.json does not match the ledger's latest "
-            f"entry, messages/{record.filename}.json"
+            "the two saved copies of the last sent message differ, so one is damaged: "
+            f"pending/{ledger_documents.digest(record)}.json and messages/{record.filename}.json"
         )
 
 

@@ -102,7 +102,7 @@ class Node(Document, frozen=True, rename={"row_digest": "rowDigest"}):
 class Receipt(Document, frozen=True, rename={"record_digest": "recordDigest"}):
     """A file that maps an idempotency key to the message sent with that key.
 
-    It is stored as `keys/<digest of [to, key]>.json`.
+    The file is in `keys/`, and is named after the hash of the recipient (`to`) and `key`.
     """
 
     version: int
@@ -150,8 +150,8 @@ class Record(Document, frozen=True, rename=_RECORD_NAMES):
     def fault(self) -> str | None:
         """Return a description of the first invalid field, or None if all are valid.
 
-        Format version 2 requires `from_kind` and `to_kind`. Version 1 allows neither of them, nor
-        `from_address` or `to_address`.
+        `from_kind`, `to_kind`, `from_address` and `to_address` are allowed only if `version` is 2. The two
+        kinds are then required.
         """
         kinds = (self.from_kind, self.to_kind)
         if self.version not in (1, 2):
@@ -233,7 +233,9 @@ def _reject_number(literal: str) -> object:
 
 def _integer(literal: str) -> int:
     if literal.startswith("-") or len(literal) > 20:
-        raise ValueError("integer out of range: it is negative or has more than 20 digits")
+        raise ValueError(
+            "the file contains an integer that is out of range: it is negative or has more than 20 digits"
+        )
     return int(literal)
 
 

@@ -3,7 +3,8 @@
 Agents used to be known only by name (`<host>.<identity>`), and a new agent could reuse a retired agent's
 name. In a version 1 message record, such a name can mean either agent.
 
-The name can be resolved in one case only: the sender of a message in an agent's own history is that agent.
+Such a name is resolved only if it is the sender's and the record is in an agent's own directory of sent
+messages. The sender must then be the directory's owner.
 """
 
 from __future__ import annotations
@@ -60,9 +61,10 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
 
 
 class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
-    """The contents of `agent-id-migration.json`, which lists the agents that got generated ids.
+    """The contents of `agent-id-migration.json`, written when agents switched from names to ids.
 
-    An agent got a generated id if its name was not unique.
+    Most agents kept their name as their id. `reassigned` lists those that needed a new id, because their name
+    was not unique.
     """
 
     schema: Literal["st2.agent-id-migration.v1"]
@@ -74,7 +76,8 @@ class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrat
 class Party:
     """A message's sender or recipient.
 
-    `id` is that party's id, or None if the message uses an old name that several agents had.
+    `id` is None if the party cannot be identified. That happens if the message predates agent ids and names
+    an agent whose name was not unique.
     """
 
     kind: str
@@ -90,9 +93,9 @@ class Party:
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
     """Work out which agent is meant by `value`, the sender or recipient in a message record.
 
-    Usually `value` is the agent's id. Version 1 records use names instead, and a name in `contested` is
-    ambiguous. Such a name resolves to `owner`. Pass the agent's id as `owner` if you know it, as for the
-    sender in an agent's own history, and otherwise None.
+    Usually `value` is the agent's id. Version 1 records use names instead, and `contested` lists the names
+    that belonged to several agents. For such a name, the result's id is the fallback `owner`, which may be
+    None.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:
@@ -101,7 +104,7 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
 
 
 def read(root: Directory) -> Contested:
-    """Map each name that several agents shared to the ids that were generated for them.
+    """Load the agent names that were not unique, each with the ids generated to replace it.
 
     The ids are read from `legacy-id-collisions.json` and `agent-id-migration.json`. A missing file counts as
     empty. An unreadable or invalid file raises `LedgerDamaged`.
@@ -115,7 +118,8 @@ def read(root: Directory) -> Contested:
             migration = _parsed(control, MIGRATION, Migration)
     except OSError as error:
         raise LedgerDamaged(
-            f"cannot read the list of duplicate agent names in {root.where(CONTROL)}: {error.strerror}"
+            f"cannot read the files that `tessera message migrate-ids` keeps in {root.where(CONTROL)}: "
+            f"{error.strerror}"
         ) from error
     pairs = [
         *(
@@ -132,18 +136,17 @@ def read(root: Directory) -> Contested:
     for legacy, assigned in pairs:
         if not (naming.is_id(legacy) and naming.is_id(assigned)):
             raise LedgerDamaged(
-                f"the list of duplicate agent names in {root.where(CONTROL)} has an invalid name or id: "
-                f"{legacy!r}, {assigned!r}"
+                f"an id migration file in {root.where(CONTROL)} is damaged: it maps the agent name "
+                f"{legacy!r} to the id {assigned!r}, and one of the two is malformed"
             )
         contested.setdefault(legacy, set()).add(assigned)
     return {legacy: frozenset(assigned) for legacy, assigned in contested.items()}
 
 
 def encode(contested: Contested) -> bytes:
-    """Encode `contested` as the contents of `legacy-id-collisions.json`.
+    """Encode the list of non-unique agent names as the contents of `legacy-id-collisions.json`.
 
-    The keys of `contested` are duplicate agent names. The values are the ids generated to tell the agents
-    apart.
+    `contested` maps each name to the new ids of the agents that had to give it up.
     """
     entries = [Collision(legacy, legacy, sorted(assigned)) for legacy, assigned in sorted(contested.items())]
     return msgspec.json.encode(Collisions(COLLISIONS_SCHEMA, entries))
@@ -156,4 +159,4 @@ def _parsed(control: Directory, name: str, kind: type[Any]) -> Any:
     try:
         return msgspec.convert(ledger_documents.strict_object(raw), kind)
     except (ValueError, RecursionError) as error:
-        raise LedgerDamaged(f"reading {control.where(name)}: {error}") from error
+        raise LedgerDamaged(f"{control.where(name)} is damaged: {error}") from error

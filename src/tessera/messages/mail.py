@@ -100,9 +100,10 @@ class Mail:
     ) -> str:
         """Deliver a message and record it in the sender's history of sent messages.
 
-        If a send is interrupted, repeating it completes the original message instead of sending a second one.
-        Without `idempotency_key`, this works only while the original is still pending. After that, a repeat
-        delivers a duplicate.
+        Each message is a file, and its filename serves as its id.
+
+        To retry safely, pass `idempotency_key`. Without a key, a retry completes an interrupted send, but
+        duplicates a send that has already finished.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -118,7 +119,8 @@ class Mail:
 
         Raises:
             InvalidRequest: The body or a header is invalid or too large.
-            InvalidState: The sender or recipient is retired or has no id yet.
+            InvalidState: The sender or recipient is retired (deactivated), or needs an id from
+                `migrate_ids`.
             IdempotencyConflict: The key was already used with different content.
             PendingStuck: An earlier interrupted send cannot be completed. See `abandon`.
             MessageCollision: The recipient has a different message under the same filename.
@@ -137,14 +139,13 @@ class Mail:
         subject: str | None = None,
         idempotency_key: str | None = None,
     ) -> str:
-        """Reply to a message in the sender's inbox or archive.
+        """Reply to a message that the agent `sender` has received.
 
         The original author is found by id, so the reply arrives even if the author's address has changed.
-        Also raises the same errors as `send`.
 
         Args:
             sender: The replying agent's address or `AgentId`.
-            filename: The message to reply to.
+            filename: The message to reply to, in the replying agent's inbox or archive.
             body: The reply's text.
             subject: A single-line subject. Defaults to `re: ` and the original subject.
             idempotency_key: A key that deduplicates sends from this sender to the author.
@@ -155,6 +156,7 @@ class Mail:
         Raises:
             NotFound: The message or its author does not exist.
             Unattributed: The message's author cannot be determined.
+            TesseraError: Any error that `send` raises.
         """
         book = self.catalog.book()
         replier = self._endpoint(book, sender)
@@ -262,14 +264,16 @@ class Mail:
             boxes.move_to_archive(filename)
 
     def thread(self, wanted: str, filename: str) -> threads.Thread:
-        """Return a message's whole conversation, searching every agent's mailbox.
+        """Return the whole conversation around a message that the agent `wanted` received.
+
+        The other messages are collected from all agents' mailboxes.
 
         Args:
-            wanted: The address or `AgentId` of an agent that received the message.
-            filename: Any message in the conversation.
+            wanted: The agent's address or `AgentId`.
+            filename: The filename of the received message.
 
         Returns:
-            The conversation in time order and in tree order, and any read errors.
+            The messages, both as a chronological list and as a reply tree, and any read errors.
 
         Raises:
             NotFound: The message is not in the agent's inbox or archive.
@@ -300,8 +304,8 @@ class Mail:
 
         Raises:
             NotFound: The sender has no unfinished send.
-            InvalidState: The message is already in the sender's history, so it cannot be abandoned. The
-                sender's next send will clean up after it.
+            InvalidState: The send is not stuck. The message was delivered and saved, and the next send
+                will finish the bookkeeping.
         """
         return abandon.abandon(self.catalog, self.catalog.find(sender), dry_run=True)
 
@@ -319,8 +323,7 @@ class Mail:
 
         Raises:
             NotFound: The sender has no unfinished send.
-            InvalidState: The message was already delivered and saved as sent. The sender's next send will
-                clean up after it.
+            InvalidState: The message was already delivered and saved as sent, so it blocks nothing.
         """
         return abandon.abandon(self.catalog, self.catalog.find(sender))
 
@@ -348,7 +351,7 @@ class Mail:
         """Return the name to display for a sender or recipient.
 
         Args:
-            wanted: An address, an `AgentId` or the external mailbox's name.
+            wanted: An address, an `AgentId`, or the mailbox name passed to `open` as `external`.
 
         Returns:
             The agent's full address (its id if retired), or the mailbox's name.
@@ -402,10 +405,11 @@ class Mail:
         return change_agents.retire(self.catalog, wanted)
 
     def migrate_ids(self) -> list[Subject]:
-        """Assign a permanent id to each agent that lacks one.
+        """Assign a permanent id to each agent that was created before agents had ids.
 
-        An agent's original name, such as `laptop.ann`, becomes its id. If a retired and an active agent share
-        a name, the retired one gets a UUIDv7 instead. An interrupted run is safe to repeat.
+        The name that the agent was created under, such as `laptop.ann`, becomes its id. If a retired
+        (deactivated) agent shares that name with an active one, the retired agent gets a UUIDv7 instead. An
+        interrupted run is safe to repeat.
 
         Returns:
             The agents that changed.
@@ -422,9 +426,10 @@ class Mail:
         return eval_mailbox.send(self.catalog, sender, to, draft)
 
     def _endpoint(self, book: Book, wanted: str) -> Endpoint:
-        """Resolve the address or id `wanted` to a sender or recipient.
+        """Return the agent whose address or id is `wanted`, or raise `NotFound`.
 
-        Return the agent, or `wanted` itself if it names the test harness's mailbox (`external`).
+        The mailbox name passed to the constructor as `external` belongs to no agent, and is returned
+        unchanged.
         """
         try:
             return addresses.resolve(book, wanted, self.catalog.path)

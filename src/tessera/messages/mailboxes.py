@@ -68,7 +68,8 @@ class Boxes:
         except FileExistsError:
             if self.inbox.read(filename) != content:
                 raise MessageCollision(
-                    f"the inbox already has a different message named {filename}"
+                    "cannot deliver the message: the recipient's inbox already has a different message "
+                    f"named {filename}"
                 ) from None
             self.inbox.sync_file(filename)
         if self._is_archived(filename, content):  # The recipient archived it in the meantime.

@@ -34,12 +34,16 @@ def filename_ms(filename: str) -> int:
 
 
 def fresh_filename(now_ms: int, secret: str) -> str:
-    """Generate a message filename for `now_ms`, deriving its six random characters from `secret`.
+    """Build a message filename, such as `1786550000123-abc123.md`, for the time `now_ms`.
 
-    Raises `InvalidRequest` if the time does not have 13 digits.
+    The suffix is a hash of `secret`, which should be random. Raises `InvalidRequest` if `now_ms` does not
+    have 13 digits.
     """
     if not FILENAME_MS_MIN <= now_ms <= FILENAME_MS_MAX:
-        raise InvalidRequest(f"the system time ({now_ms} ms since 1970) is out of range for a filename")
+        raise InvalidRequest(
+            f"cannot timestamp the message, because the system time ({now_ms} ms since 1970) is out of "
+            "range: check the clock"
+        )
     entropy = hashlib.sha256(secret.encode()).digest()
     return f"{now_ms}-{''.join(SYMBOLS[byte % 32] for byte in entropy[:6])}.md"
 

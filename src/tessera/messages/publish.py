@@ -1,8 +1,8 @@
 """The idempotent steps that deliver a message and record it in the sender's history (ledger).
 
 Order matters. A message's content is durable before the recipient can see it, and it counts as sent only
-after delivery. If the process crashes at any point, the next send resumes from the files on disk with the
-same filename and bytes. `states.PUBLICATION` lists the transitions.
+after delivery. If the process crashes at any point, the next send first completes the interrupted one, using
+the saved filename and content. `states.PUBLICATION` lists the transitions.
 
 Why: docs/decisions/messages.md#recovery-repeats-the-send
 """
@@ -40,8 +40,8 @@ from tessera.messages.mailboxes import Boxes
 class Publication:
     """A message that is being sent, with the directories that sending writes to.
 
-    `ledger` is the sender's record of sent messages. `recipient` holds the recipient's mailboxes, or None if
-    the message is known to be delivered already.
+    `ledger` is the sender's record of sent messages. `recipient` holds the recipient's mailboxes. It is None
+    when resuming a send that crashed after the delivery step.
     """
 
     ledger: Ledger
@@ -51,11 +51,11 @@ class Publication:
 
 
 def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
-    """Return the index of a sent-message ledger, creating `index.json` if it is missing.
+    """Start recording an agent's sent messages, unless already started, and return the `Index`.
 
-    A new index stores the current time. The ledger lists every message that is sent from then on.
+    The index (`index.json`) holds the time when recording began, the message count and the latest hash.
 
-    Raises `LedgerDamaged` if the ledger has message files but no index, or if the files of its newest message
+    Raises `LedgerDamaged` if `ledger` has message files but no index, or if the files of its newest message
     are damaged. May raise `OSError`.
     """
     ledger.make()
@@ -132,7 +132,7 @@ def commit_head(publication: Publication) -> None:
     node = next_node(publication.index, publication.record)
     if node.ordinal > ledger_documents.U64_MAX:
         raise LedgerDamaged(
-            "the sent-message ledger's message count would exceed 64 bits: its index.json is corrupt"
+            f"{publication.ledger.sent.where(INDEX)} is damaged: its message count would exceed 64 bits"
         )
     publication.index = Index(1, publication.index.since, node.ordinal, ledger_documents.digest(node))
     publication.ledger.sent.replace(INDEX, ledger_documents.canonical_bytes(publication.index))

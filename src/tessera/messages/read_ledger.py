@@ -35,8 +35,8 @@ _TRIES: Final = 3  # Attempts at an unlocked read that races with ledger creatio
 class History:
     """An agent's sent messages, sorted by time and filename.
 
-    `coverage` says how complete the list is: the time at which it starts, and whether a message is still
-    being sent.
+    `coverage` says when the recording of sent messages began, and whether an unfinished send may be missing
+    from `rows`.
     """
 
     coverage: Coverage
@@ -45,10 +45,11 @@ class History:
 
 @dataclass(slots=True)
 class Chain:
-    """The sent messages, found by following the ledger's hash chain back from its newest entry.
+    """An agent's sent messages, as read from the hash chain that links each one to its predecessor.
 
-    `rows` holds the message records, keyed by filename and newest first. `nodes` holds the digests of the
-    chain's entries.
+    Attributes:
+        rows: The messages, keyed by filename and newest first.
+        nodes: The hashes of the chain's entries.
     """
 
     rows: dict[str, Record] = field(default_factory=dict)
@@ -121,15 +122,17 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
     for ordinal in range(index.count, 0, -1):
         if name is None:
             raise LedgerDamaged(
-                f"the sent-message ledger's length does not match its index: it has {ordinal} fewer entries "
-                f"than {ledger.sent.path}/index.json says"
+                f"some sent messages are missing: the history has {ordinal} fewer than the count in "
+                f"{ledger.sent.path}/index.json"
             )
         node = ledger.node(name)
         if node is None:
-            raise LedgerDamaged(f"missing hash chain entry {name}.json in {ledger.sent.path}/commits")
+            raise LedgerDamaged(
+                f"the history of sent messages is damaged: {ledger.sent.path}/commits/{name}.json is missing"
+            )
         if node.ordinal != ordinal:
             raise LedgerDamaged(
-                f"a hash chain entry is out of sequence: {ledger.sent.path}/commits/{name}.json has "
+                f"the history of sent messages is damaged: {ledger.sent.path}/commits/{name}.json has "
                 f"position {node.ordinal}, expected {ordinal}"
             )
         if node.filename in chain.rows:
@@ -142,8 +145,8 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
         name = node.previous
     if name is not None:
         raise LedgerDamaged(
-            f"the sent-message ledger is longer than {ledger.sent.path}/index.json says: found an "
-            f"extra entry {name}.json in commits/"
+            "the history of sent messages is damaged: it has more entries than the count in "
+            f"{ledger.sent.path}/index.json, including commits/{name}.json"
         )
     return chain
 
@@ -158,9 +161,10 @@ def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
 
 
 def _check_intent(intent: Intent, chain: Chain) -> None:
-    """Check that `active.json`, which marks the message being sent, points to a real message.
+    """Raise `LedgerDamaged` if the marker of a send in progress does not match a known message.
 
-    That message must be in `pending/`, or be the most recently sent one. Otherwise, raise `LedgerDamaged`.
+    The marker (`intent.active`) must refer to the unsent message in `intent.record`, or to the newest message
+    in `chain`. The latter happens if a send crashed just before removing the marker.
     """
     active = intent.active
     if active is None:
@@ -168,19 +172,20 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
     if active.filename not in chain.rows:
         if intent.record is None:
             raise LedgerDamaged(
-                f"in-flight message {active.filename} is not recorded as sent: active.json names it, "
-                f"but its file pending/{active.record_digest}.json is missing"
+                f"the content of the partly sent message {active.filename} is lost: the file "
+                f"pending/{active.record_digest}.json is missing"
             )
         return
     assert chain.newest is not None
     if chain.newest.filename != active.filename:
         raise LedgerDamaged(
-            f"active.json says that {active.filename} is still being sent, but it was sent before the "
-            "latest message"
+            f"the sender's active.json is out of date: it marks {active.filename} as being sent, but that "
+            "message and later ones have already been sent"
         )
     if ledger_documents.digest(chain.newest) != active.record_digest:
         raise LedgerDamaged(
-            f"the hash in active.json does not match the sent message in messages/{active.filename}.json"
+            "the sender's active.json is damaged: its hash does not match the sent message in "
+            f"messages/{active.filename}.json"
         )
 
 
@@ -195,8 +200,8 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
             continue
         if intent.active is None or filename != intent.active.filename:
             raise LedgerDamaged(
-                f"the sent-message ledger does not list message {filename}, but "
-                f"{ledger.sent.path}/messages/{filename}.json exists"
+                f"the history of sent messages does not list message {filename}, although "
+                f"{ledger.sent.path}/messages/{filename}.json exists: index.json may be out of date"
             )
         extra = ledger.row(filename)
         if extra is None or ledger_documents.digest(extra) != intent.active.record_digest:
@@ -208,15 +213,16 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
     for name in ledger.stems(COMMITS, "hash chain entry"):
         if name not in explained:
             raise LedgerDamaged(
-                "the sent-message ledger does not list hash chain entry "
-                f"{ledger.sent.path}/commits/{name}.json"
+                f"unexpected file {ledger.sent.path}/commits/{name}.json: it is not part of the agent's "
+                "history of sent messages"
             )
 
 
 def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
-    """Check that the idempotency key files in `keys/` match the sent messages one to one.
+    """Check that each idempotency key used by a sent message has a matching file in `keys/`.
 
-    Only messages with an idempotency key have such a file. A message that is still being sent may lack it.
+    The file may be missing while the message is still being sent. Any other missing, extra or mismatched file
+    raises `LedgerDamaged`.
     """
     in_flight = {document.filename for document in (intent.active, intent.record) if document is not None}
     keyed = [row for row in chain.rows.values() if row.idempotency_key is not None]
@@ -226,17 +232,18 @@ def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
         receipt = ledger.receipt(name)
         if name not in expected:
             raise LedgerDamaged(
-                f"no sent message uses the idempotency key in {ledger.sent.path}/keys/{name}.json"
+                f"unexpected file {ledger.sent.path}/keys/{name}.json: it records an idempotency key for a "
+                "message that is not in the agent's history"
             )
         if receipt != as_receipt(expected[name]):
             raise LedgerDamaged(
-                f"{ledger.sent.path}/keys/{name}.json does not match the sent message that used its "
-                "idempotency key"
+                f"{ledger.sent.path}/keys/{name}.json is damaged: it does not match the sent message "
+                f"{expected[name].filename}"
             )
     for row in keyed:
         name = receipt_name(row)
         if expected[name] is not row or (name not in found and row.filename not in in_flight):
             raise LedgerDamaged(
-                f"the idempotency key file is missing for message: {row.filename} should be recorded "
-                f"in {ledger.sent.path}/keys/{name}.json"
+                f"the file that records the idempotency key of message {row.filename} is missing: expected "
+                f"it at {ledger.sent.path}/keys/{name}.json"
             )

@@ -21,14 +21,17 @@ def recover(
 ) -> tuple[Index, Record | None]:
     """Complete the sender's interrupted send, if there is one. Every new send calls this first.
 
-    Returns the updated index and the record of the interrupted message. The record is None if no send was
-    interrupted. A caller that is retrying the same message can take the original filename from the record.
+    Args:
+        recipients: A function that opens the mailboxes of a message's recipient.
+        owner: The tag in the names of the sender's temporary files. Leftover ones are deleted.
 
-    `recipients(record)` opens the recipient's mailboxes. This function also deletes the sender's leftover
-    temporary files, which have the tag `owner` in their names.
+    Returns:
+        `index`, updated to count the completed message, and that message or None.
 
-    Raises `PendingStuck` if the recipient cannot be found, and may raise `LedgerDamaged`, `MessageCollision`
-    or `OSError`.
+    Raises:
+        PendingStuck: The recipient cannot be found.
+
+    May also raise `LedgerDamaged`, `MessageCollision` or `OSError`.
     """
     intent = ledger.intent()
     _sweep(ledger, owner, everywhere=intent.open)
@@ -45,8 +48,8 @@ def recover(
     if row is not None:
         if row != intent.record:
             raise LedgerDamaged(
-                f"{ledger.sent.path}/messages/{row.filename}.json does not match the copy of the "
-                "message in pending/"
+                f"cannot resume an interrupted send: {ledger.sent.path}/messages/{row.filename}.json does "
+                "not match the copy of the message in pending/"
             )
         publish.run_steps(publication, runtime)  # The row proves that the message was delivered.
         return publication.index, intent.record
@@ -57,10 +60,9 @@ def recover(
 
 
 def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
-    """Return the interrupted message if it was already recorded as sent, and otherwise None.
+    """If a send crashed after its message was recorded as sent, return that message.
 
-    Such a message needs only the last steps of a send: writing its idempotency key file, if any, and deleting
-    its `pending/` copy and `active.json`.
+    Only the send's final bookkeeping remains to be done. In all other cases, return None.
     """
     active, record = intent.active, intent.record
     tip = ledger.tip(index) if intent.open else None
@@ -68,18 +70,18 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
     if active is not None and newest is not None and newest.filename == active.filename:
         if ledger_documents.digest(newest) != active.record_digest:
             raise LedgerDamaged(
-                f"{ledger.sent.path}/active.json does not match the sent message in "
-                f"messages/{active.filename}.json"
+                f"cannot resume an interrupted send: {ledger.sent.path}/active.json does not match the sent "
+                f"message in messages/{active.filename}.json"
             )
         if record is not None and record != newest:
             raise LedgerDamaged(
-                f"{ledger.sent.path}/active.json does not match the pending message in "
-                f"pending/{ledger_documents.digest(record)}.json"
+                f"cannot resume an interrupted send: {ledger.sent.path}/active.json does not match the "
+                f"pending message in pending/{ledger_documents.digest(record)}.json"
             )
         return newest
     if active is not None and record is None:
         raise LedgerDamaged(
-            f"in-flight message {active.filename} cannot be resumed, because its file in pending/ is "
+            f"cannot resume the interrupted send of {active.filename}, because its file in pending/ is "
             f"missing: {ledger.sent.path}/pending/{active.record_digest}.json"
         )
     if active is not None or record is None or ledger.row(record.filename) is None:

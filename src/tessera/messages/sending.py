@@ -68,9 +68,9 @@ class Sender:
 def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draft) -> str:
     """Deliver a message from one agent to another and return its filename.
 
-    A retry returns the original filename, instead of sending a duplicate, if the draft has an idempotency key
-    or the original is still pending after an interruption. Reusing a key with different content raises
-    `IdempotencyConflict`.
+    If the draft's idempotency key was used before, return the original filename and send nothing. If the
+    content differs, raise `IdempotencyConflict` instead. Without a key, a retry is deduplicated only while
+    the original send is unfinished.
 
     Raises `Unavailable` after a disk error, in which case it is safe to send again. May also raise
     `PendingStuck`, `LedgerDamaged` or `MessageCollision`.
@@ -100,14 +100,14 @@ def _require_current(subject: Subject) -> None:
     if subject.agent.id is None:
         raise InvalidState(f"agent {subject.agent.shown} has no id yet: run `tessera message migrate-ids`")
     if subject.agent.retired:
-        raise InvalidState(f"agent {subject.agent.known_id} is retired")
+        raise InvalidState(f"agent {subject.agent.known_id} is retired, so it cannot send or receive mail")
 
 
 @contextmanager
 def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tuple[Sender, Record | None]]:
-    """Lock the sender's record of sent messages, and finish any interrupted send.
+    """Context manager that locks the sender's message history and completes any interrupted send.
 
-    This context manager yields `(sender, recovered)`. `recovered` is the message that it finished, or None.
+    Yields `(sender, recovered)`. `recovered` is the interrupted send's message, or None.
     """
     with (
         catalog.directory(sender, catalog.temps_of(sender)) as home,
@@ -138,7 +138,7 @@ def _recipient_boxes(
     try:
         home = catalog.directory(to, catalog.temps_of(sender))
     except FileNotFoundError as error:
-        raise stuck(record, f"the directory {to.place} no longer exists") from error
+        raise stuck(record, f"the recipient's directory {to.place} no longer exists") from error
     with home, Boxes.make(home, sync=True) as boxes:
         yield boxes
 
@@ -146,9 +146,10 @@ def _recipient_boxes(
 def recipient_of(record: Record, book: Book, contested: legacy_identities.Contested, catalog: str) -> Subject:
     """Return the agent that a message record is addressed to, matched by id.
 
-    Raises `LookupError` unless exactly one agent has the id, and `InvalidState` if the recipient is something
-    else, such as an external mailbox. Raises `Unattributed` if the record uses an old name that several
-    agents shared.
+    Raises:
+        LookupError: No agent has the id, or several do.
+        InvalidState: The recipient is not an agent.
+        Unattributed: The record predates agent ids, and its recipient's name is ambiguous.
     """
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
     if party.id is None:
@@ -159,7 +160,7 @@ def recipient_of(record: Record, book: Book, contested: legacy_identities.Contes
         raise InvalidState(f"{record.to!r} is a {party.kind} address, not an agent")
     found = [subject for subject in book.subjects if subject.agent.known_id == party.id]
     if len(found) != 1:
-        raise LookupError(f"{len(found)} agents have the id {party.id!r} in catalog {catalog}")
+        raise LookupError(f"expected one agent with the id {party.id!r} in {catalog}, but found {len(found)}")
     return found[0]
 
 
@@ -209,10 +210,10 @@ def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
 
 
 def _unused_filename(locked: Sender, boxes: Boxes) -> str:
-    """Generate a filename that neither the sender nor the recipient has used.
+    """Generate a message filename that neither the sender nor the recipient has used.
 
-    The filename contains a timestamp. Even if the clock was set back, it is never earlier than the start of
-    the sender's history.
+    The name starts with the current time. If the clock was set back to before the sender's first send, the
+    time of that send is used instead.
     """
     runtime = locked.catalog.runtime
     for _ in range(limits.MESSAGE_NAMES_MAX):
@@ -221,7 +222,7 @@ def _unused_filename(locked: Sender, boxes: Boxes) -> str:
         if locked.ledger.row(filename) is None and not boxes.has(filename):
             return filename
     raise Unavailable(
-        "the message was not sent, because every randomly generated filename was taken: try again",
+        "the message was not sent, because no unused filename could be found for it: try again",
         definite=True,
     )
 
@@ -229,8 +230,8 @@ def _unused_filename(locked: Sender, boxes: Boxes) -> str:
 def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> str | None:
     """If this message was already sent, return the original's filename. Otherwise return None.
 
-    A message with an idempotency key is looked up by that key. A message without one is compared only with
-    `recovered`, the message (if any) that was just resumed after a crash.
+    A message with an idempotency key is looked up by that key. A message without one counts as a duplicate
+    only if it matches `recovered`, the message of an interrupted send that was just completed.
     """
     if record.idempotency_key is None:
         return recovered.filename if recovered and _same_operation(locked, recovered, record) else None
@@ -240,7 +241,7 @@ def _duplicate_of(locked: Sender, record: Record, recovered: Record | None) -> s
     row = locked.ledger.row(receipt.filename)
     if row is None or ledger_documents.digest(row) != receipt.record_digest:
         raise LedgerDamaged(
-            "an idempotency key file does not match its message: "
+            "cannot check whether this message was already sent: "
             f"{locked.ledger.sent.path}/keys/{receipt_name(record)}.json points to "
             f"messages/{receipt.filename}.json, which is missing or modified"
         )

@@ -18,8 +18,8 @@ from tessera.messages.ledger_documents import Record
 class AgentReport(Struct, frozen=True):
     """The result of checking one agent's history of sent messages for damage.
 
-    `coverage` says how complete the history is, and is `partial` after an interrupted send. That is not an
-    error: the agent completes the interrupted send before it sends its next message.
+    `coverage` is `partial` if a send was interrupted. That does not count as damage, because the agent
+    recovers automatically before its next message.
     """
 
     id: str
@@ -57,9 +57,10 @@ def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Con
 
 
 def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> None:
-    """Raise `LedgerDamaged` if a sent message contradicts itself or was not sent by `owner`.
+    """Raise `LedgerDamaged` if a sent message's metadata is wrong.
 
-    A normal read checks only that the files are unmodified, so it would not notice such a mismatch.
+    The sender must be `owner`, the time must match the filename, and fields such as the subject must match
+    the delivered text.
     """
     parsed = message_text.parse(row.rendered_message)
     sender = legacy_identities.attribute(row.from_, row.from_kind, row.version, owner, contested)
@@ -78,6 +79,6 @@ def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> N
     ]
     if wrong:
         raise LedgerDamaged(
-            f"the record of sent message {row.filename} has inconsistent fields: {', '.join(wrong)}; "
-            f"see messages/{row.filename}.json"
+            f"messages/{row.filename}.json is damaged: these fields do not match the message's text, "
+            f"filename or sender: {', '.join(wrong)}"
         )

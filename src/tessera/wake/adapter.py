@@ -18,7 +18,7 @@ class WakeRequest(Struct, frozen=True):
     Attributes:
         target_repo: The repository's name in `gita`, a command-line tool that manages git repositories.
         prompt: The text to deliver, up to 8 KiB of UTF-8.
-        lease_id: An id that the caller chooses for this request, used as the idempotency key.
+        lease_id: The idempotency key. It is chosen by the caller, and unrelated to task leases.
         trigger_id: The id of the event that caused the prompt, stored as the correlation id.
         endpoint_id: The registered agent session to deliver to. Required if the repository has several.
         metadata: JSON to store with the prompt. `lease_id` and `trigger_id` are added to it, and the total is
@@ -34,13 +34,14 @@ class WakeRequest(Struct, frozen=True):
 
 
 class WakeReceipt(Struct, frozen=True):
-    """Confirmation that a wake-up prompt is durably stored. The agent may not have read it yet.
+    """The result of queuing a wake-up prompt: it is durably stored, but may not have been read yet.
 
     Attributes:
         message_id: The prompt's id.
         endpoint_id: The registered agent session that the prompt is assigned to.
-        state: `pending` (not delivered yet), `awaiting_ack` (delivered, not yet confirmed), `injected`
-            (delivered, no confirmation expected), `acknowledged` or `failed`.
+        state: `pending` (not delivered yet), `awaiting_ack` (delivered, and the agent has yet to
+            acknowledge it), `injected` (delivered, and needs no acknowledgement), `acknowledged` or
+            `failed`.
         deduplicated: True if the request repeated an earlier one, so no new prompt was stored.
         rebound: True if this request reassigned the prompt from an ended session to a live one.
         deferred_reason: If `deduplicated`, why the earlier prompt is still waiting, such as
@@ -72,14 +73,15 @@ class CoordinationEngineAdapter:
         has ended and exactly one other session is live, the prompt is reassigned to the live session.
 
         Args:
-            request: The repository, the prompt's text and an idempotency key (`lease_id`).
+            request: The repository, the prompt's text and an idempotency key.
 
         Returns:
             A receipt for the stored prompt.
 
         Raises:
             Unavailable: No session is live. Nothing was stored.
-            AmbiguousEndpoint: Several sessions are live and `endpoint_id` is not set. Nothing was stored.
+            AmbiguousEndpoint: Several sessions are live and `request.endpoint_id` does not choose one.
+                Nothing was stored.
             WakeError: The request failed for another reason, given by `code`, such as `no_service`,
                 `unknown_repo` or `idempotency_conflict`.
         """

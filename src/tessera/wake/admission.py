@@ -1,7 +1,7 @@
-"""The `send` and `retry` operations, which queue wake-up prompts for delivery.
+"""The `send` and `retry` operations, which queue prompts that wake up idle agents.
 
-A new prompt is validated, assigned to exactly one live endpoint (registered agent session), and stored once
-per idempotency key. A repeated send or a retry can reassign the prompt if its endpoint has ended.
+Each prompt is addressed to one running agent session. Sending again with the same idempotency key creates no
+second prompt. If the session has ended, either operation can redirect the existing prompt to another session.
 """
 
 from __future__ import annotations
@@ -101,8 +101,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
     A prompt is stranded if it is still pending but its agent session has ended. Raises `InvalidState` if the
     prompt is neither failed nor stranded.
 
-    A failed prompt's attempt count is reset. If the session has ended, the prompt moves to the requested
-    session, or else to the repository's only live session.
+    A failed prompt's attempt count is reset. If the session has ended, the prompt moves to the session
+    `request.endpoint_id`, which defaults to the repository's only live session.
     """
     row = message(tx, request.message_id)
     old: EndpointRow = tx.one("endpoint", endpoint_id=row.endpoint_id)
@@ -112,8 +112,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
         raise InvalidState(f"only a failed message can be retried; this one is {row.state}", state=row.state)
     if request.expect_total_attempts not in (None, row.total_attempts):
         raise InvalidState(
-            "the message was not retried, because its number of delivery attempts differs from the "
-            "number in the request: check it with `tessera wake show`",
+            "the message was not retried, because `expect_total_attempts` does not match the "
+            f"{row.total_attempts} delivery attempts made so far: check its status with `tessera wake show`",
             state=row.state,
             total_attempts=row.total_attempts,
         )
@@ -123,8 +123,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
             endpoint = _choose_endpoint(tx, row.target_repo, request.endpoint_id)
     elif request.endpoint_id not in (None, row.endpoint_id):
         raise InvalidState(
-            "the message cannot be redirected, because the agent session that it was sent to is still "
-            "running or may reconnect: retry without naming another session",
+            "cannot redirect the message while its original agent session may still be running: omit "
+            "`endpoint_id` to retry with that session",
             state=row.state,
         )
     after = row if endpoint is None else transitions.rebound(row, tx.now, endpoint)
@@ -188,8 +188,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 
     Return the stored prompt if the content matches. Otherwise raise `IdempotencyConflict`.
 
-    If the prompt's agent session has ended, the prompt moves to `request.endpoint_id`. If that is not set, it
-    moves to the repository's only live session.
+    If the prompt's agent session has ended, also redirect the prompt to the session `request.endpoint_id`,
+    which defaults to the repository's only live session.
     """
     differs = [
         name
@@ -200,11 +200,13 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
         raise IdempotencyConflict(message_id=existing.message_id, differs=differs)
     response = _duplicate_response(tx, existing, request, metadata)
     old: EndpointRow = tx.one("endpoint", endpoint_id=existing.endpoint_id)
+    # Naming an ended session does not ask for a move: it may just repeat the original request, after the
+    # prompt has moved elsewhere.
     wants_move = request.endpoint_id != existing.endpoint_id and _names_open_endpoint(tx, request.endpoint_id)
     if wants_move and old.state == states.LIVE:
         raise IdempotencyConflict(
-            "this idempotency key belongs to a prompt for another agent session, which is still running: "
-            "use a new key",
+            "this idempotency key was already used to send a prompt to a different agent session: use a "
+            "new key",
             message_id=existing.message_id,
             differs=["endpoint_id"],
         )
@@ -213,8 +215,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
     if not transitions.may_rebind_from(old, tx.now, TTL_MS):
         if wants_move:
             raise Unavailable(
-                "cannot move this prompt to another agent session yet, because the original session "
-                "may still reconnect: try again later",
+                "this prompt was already sent to a different agent session, which may still reconnect: try "
+                "again after that session has ended",
                 reason="endpoint_stale",
             )
         return response
@@ -223,7 +225,8 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
         endpoint = _choose_endpoint(tx, existing.target_repo, request.endpoint_id)
         if existing.lease_id is not None:
             raise Unavailable(
-                "cannot move this prompt while a delivery attempt is in progress: try again shortly",
+                "this prompt is being delivered to a different agent session right now, so it cannot be "
+                "redirected: try again shortly",
                 reason="attempt_in_flight",
             )
     elif request.endpoint_id is None and len(live) == 1 and existing.lease_id is None:
@@ -246,12 +249,9 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 
 
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
-    """Return True if `named` is the id of an agent session that is not known to have ended.
+    """Return False if `named` is None or the id of an agent session that has ended.
 
-    An unknown id gives True, and None gives False.
-
-    A send that names an ended session is not a request to move the prompt. For example, a prompt for session
-    A moves to B when A ends. Sending it to A again only repeats the original request.
+    Any other id gives True, even an unknown one.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

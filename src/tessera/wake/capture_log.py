@@ -126,11 +126,10 @@ def _line(row: MessageRow) -> dict[str, Any]:
 def replay_of(line: dict[str, Any], originals: dict[str, str]) -> dict[str, Any]:
     """Build the `send` request that resends a wake-up prompt from one line of the prompt log.
 
-    The request's idempotency key is the original prompt's id, or a digest of the content if the line has no
-    id.
+    The idempotency key is the logged prompt's id, or a digest of its content if the line has no id. If the
+    line is itself a resend, the original prompt's id is used, so that no duplicate is created.
 
-    Resent prompts are logged too, and must keep the key of the very first prompt. For that purpose, this
-    function updates `originals`, which maps each resent prompt's id to the first prompt's id.
+    Pass the same `originals` dict for every line. This function uses it to map resends to their originals.
 
     Raises `KeyError` or `TypeError` if the line does not describe a prompt.
     """

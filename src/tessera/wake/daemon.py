@@ -125,10 +125,9 @@ class Daemon:
                     await work_pending.wait()
 
     async def watch(self) -> None:
-        """Periodically collect acknowledgement files, and check that the socket is still in place.
+        """Periodically collect the files that agents write to acknowledge wake-up prompts.
 
-        Agents leave these files to acknowledge wake-up prompts. If the socket was removed or replaced, the
-        service stops.
+        Also stop this daemon if its Unix socket file has been removed or replaced.
         """
         while True:
             await asyncio.sleep(WATCH_SECONDS)
@@ -198,7 +197,7 @@ class Daemon:
         row = await self._service.run(endpoint_registry.endpoint, request.endpoint_id)
         if row.kind != "pty":
             raise InvalidRequest(
-                "only a session started with `tessera wake run` (a pty endpoint) can attach",
+                "only a session started with `tessera wake run` can receive prompts over this connection",
                 field="endpoint_id",
             )
         await self._service.run(endpoint_registry.resumed, request.endpoint_id, request.resume_token)

@@ -23,7 +23,8 @@ from tessera.wake.store import Transaction
 class Delivery(msgspec.Struct, frozen=True):
     """One attempt to deliver a wake-up prompt. Its lease keeps other attempts from running.
 
-    Fields such as `written_before` say how far earlier attempts got with the same agent session.
+    The `*_before` flags help to avoid duplicates. For example, `typed_before` means that an earlier attempt
+    may already have typed the prompt into the same agent session.
     """
 
     message: MessageRow
@@ -245,11 +246,11 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
 
 
 def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
-    """Record an agent's activity as reported by its hook, and mark its prompts as acknowledged.
+    """Record an event reported by an agent, such as a submitted prompt or the end of a turn.
 
-    The hook reports every wake-up prompt id in the agent's input. That input may quote another agent's
-    prompt. A prompt is therefore acknowledged only if it was sent to this session, or to the session that
-    this one replaced.
+    The wake-up prompts in `request.message_ids` are marked as acknowledged. Prompts addressed to another
+    session are skipped, because the agent's input may merely quote them. A session that this one replaced
+    counts as the same session.
     """
     endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [

@@ -50,11 +50,11 @@ Run = Callable[..., Awaitable[Any]]
 
 
 class WriterGate:
-    """Tracks one attempt to type a wake-up prompt into an agent's session.
+    """Tells the code that types a wake-up prompt into an agent's session whether it may continue.
 
-    The typing code calls `typing` before it writes and `typed` afterwards. It must stop if either returns
-    False, which means that the attempt has lost its lease. It must also stop if `late` returns True, which
-    means that time has run out.
+    Call `typing()` before writing the text and `typed()` afterwards, to record progress. Stop if either
+    returns False, because this attempt has lost its exclusive right to deliver the prompt. Also stop if
+    `late()` returns True, because time has run out.
     """
 
     def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
@@ -120,9 +120,10 @@ class Dispatcher:
             await asyncio.gather(*self._writers.values())
 
     async def soon(self) -> float:
-        """Return the number of seconds to wait before looking for prompts to deliver again.
+        """Return how many seconds the delivery loop should sleep before its next pass.
 
-        The wait is never longer than `SWEEP_US`, the interval between checks for expired deadlines.
+        The sleep ends when the next prompt or retry is due, and is capped so that timeouts are noticed
+        promptly.
         """
         now = self._runtime.elapsed_us()
         next_at = min(self._not_before.values(), default=now + SWEEP_US)
@@ -152,9 +153,10 @@ class Dispatcher:
                 await self._run(deliveries.acknowledge, ack)
 
     def record_hook_event(self, endpoint_id: str, hook_event: str) -> None:
-        """Record whether a session's latest hook event is a permission request to the user.
+        """Note an event that an agent reported, and recheck soon whether its session can take a prompt.
 
-        The session is then polled again soon.
+        The event `permission` marks the agent as waiting for its user's approval. Any other event clears that
+        mark.
         """
         self._blocked.pop(endpoint_id, None)
         if hook_event == "permission":
@@ -162,10 +164,10 @@ class Dispatcher:
         self.forget(endpoint_id)
 
     def _was_just_blocked(self, row: EndpointRow) -> bool:
-        """Return True if the agent in session `row` has just asked its user for permission.
+        """Return True if an agent reported a moment ago that it is showing a permission dialog.
 
-        The agent's hook reports the question, but not its dismissal, so a report is trusted only briefly.
-        Later, the service looks for the question on the terminal's screen instead.
+        Agents do not report when the dialog closes, so the report expires after `BLOCKED_US`. It applies only
+        to sessions that receive prompts by simulated typing.
         """
         at = self._blocked.get(row.endpoint_id)
         typed_into = row.kind in ("tmux", "pty") and self._sessions.of_endpoint(row.endpoint_id) is None

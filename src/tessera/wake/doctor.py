@@ -83,7 +83,7 @@ def _sessions(client: Client, runtime: Runtime) -> Iterator[Finding]:
 def _session(client: Client, session: dict[str, Any], now_ms: int) -> Finding:
     """Check whether an agent session can receive wake-up prompts and has reacted to recent ones.
 
-    The check fails if the session is idle although a prompt was delivered to it.
+    The check fails if the session received a prompt but did not start working on it in time.
     """
     program, version = session["program"], session["version"]
     tested = PROGRAMS[program].tested_version if program in PROGRAMS else None

@@ -105,8 +105,8 @@ def resumed(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
 def heartbeat(tx: Transaction, request: Heartbeat) -> dict[str, Any]:
     """Record a heartbeat from a registered agent session, and return its state, such as `live`.
 
-    Only the last-seen time and activity are updated. A `stale` (unreachable) session stays stale until the
-    service manages to contact it.
+    Only the last-seen time and activity are updated. A heartbeat does not prove that prompts can reach the
+    session, so a `stale` (unreachable) session stays stale.
     """
     row = _authenticate(tx, request.endpoint_id, request.resume_token)
     tx.save(
@@ -152,8 +152,8 @@ def serving(tx: Transaction, repo: str, named: str | None = None) -> list[Endpoi
 def listed(tx: Transaction, request: Endpoints) -> dict[str, Any]:
     """List the endpoints (registered agent sessions) that match the request's filters.
 
-    A request for one repository's live sessions lists only those that would receive its prompts. Sessions
-    that the user registered then hide those that were found automatically.
+    When asked for one repository's live sessions, prefer manually registered ones. Automatically discovered
+    sessions are listed only if there are no others.
     """
     if request.live and request.repo is not None and request.endpoint_id is None:
         return {"endpoints": [_to_json(tx, row) for row in serving(tx, request.repo)]}
@@ -212,7 +212,9 @@ def _authenticate(tx: Transaction, endpoint_id: str, token: str) -> EndpointRow:
 
 def _check_token(row: EndpointRow, token: str) -> None:
     if not hmac.compare_digest(row.resume_sha256, hash_of(token)):
-        raise Forbidden("the resume token is not the one issued when this agent session was registered")
+        raise Forbidden(
+            "wrong `resume_token`: pass the value that `register` returned for this agent session"
+        )
 
 
 def hash_of(token: str) -> str:

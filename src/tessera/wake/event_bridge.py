@@ -1,8 +1,8 @@
 """The event bridge, which sends wake-up prompts to agents when task events match its rules.
 
 Each event sends one prompt per matching rule. The bridge accesses the task store only through callbacks. It
-saves its position in the event log, and any unsent prompts, in a file. After a crash between sending and
-saving, the prompts are sent again and their idempotency keys prevent duplicates.
+saves its position in the event log, and any unsent prompts, in a file. After a crash, the bridge may repeat a
+send, which the wake service ignores because the idempotency key is the same.
 """
 
 from __future__ import annotations
@@ -113,13 +113,14 @@ def load_rules(path: Path) -> list[Rule]:
         for rule in rules:
             if unknown := rule.types() - {*EVENT_TYPES}:
                 raise ValueError(
-                    f"on: unknown event {min(unknown)!r}: expected one of ready, {', '.join(EVENT_TYPES)}"
+                    f"unknown event {min(unknown)!r} in a rule's `on` field; valid events: ready, "
+                    f"{', '.join(EVENT_TYPES)}"
                 )
             render(rule, "enqueued", "queue", "task", 1)
     except OSError as error:
         raise InvalidRequest(f"cannot read {path}: {error.strerror}") from error
     except (LookupError, AttributeError, TypeError) as error:
-        raise InvalidRequest(f"{path}: text: unknown placeholder {error}: {PLACEHOLDERS}") from error
+        raise InvalidRequest(f"{path}: text: unknown placeholder {error}; {PLACEHOLDERS}") from error
     except (msgspec.ValidationError, ValueError) as error:
         raise InvalidRequest(f"{path}: {error}") from error
     if len({rule.name for rule in rules}) != len(rules):
@@ -227,15 +228,16 @@ class Bridge:
         return True
 
     def _identity(self) -> str:
-        """Return an id for the store, computed as a hash of the store's first event.
+        """Return a stable id for the task store, computed as a hash of the store's first event.
 
-        The format of the hashed text must never change, because the id is part of the state file's name and
-        of the idempotency keys.
+        Never change how the hash is computed. The bridge's saved position and its idempotency keys depend on
+        the id, so prompts could be skipped or sent twice.
         """
         events = self._read(0, 1)
         if not events:
             raise InvalidRequest(
-                "the store has no events yet: define a queue first, which records the first event"
+                "cannot watch an empty store, because a store is identified by its first event: define a "
+                "queue first"
             )
         fields = ", ".join(f"{name}={getattr(events[0], name)!r}" for name in _IDENTITY)
         return hashlib.sha256(f"Event({fields})".encode()).hexdigest()[:16]
@@ -247,8 +249,8 @@ class Bridge:
             return BridgeState()
         except msgspec.MsgspecError as error:
             raise InvalidRequest(
-                f"the bridge's state file {self._path} is damaged: remove it and start with "
-                "--from-start; no prompt will be sent twice"
+                f"the state file {self._path} is damaged: remove it and run `tessera wake bridge` again "
+                "with --from-start; prompts that were already sent will be skipped"
             ) from error
 
     def _save(self) -> None:

@@ -90,9 +90,9 @@ def why_not(terminal: str, *, allow_shell: bool = False) -> str | None:
 
 
 def _reasons(table: dict[int, Process], terminal: str) -> Iterator[str]:
-    """Yield the reasons not to type a wake-up prompt into `terminal`, such as a password prompt.
+    """Yield the reasons why it is unsafe to type into `terminal` now.
 
-    Nested terminals are checked too.
+    For example, a program may be asking for a password. Nested terminals are checked too.
     """
     mode = discipline(terminal)
     if mode.cooked and not mode.echoes:

@@ -81,8 +81,8 @@ class Registry:
             )
         if not _is_repository(Path(paths[0])):
             raise UnknownRepo(
-                "the path that gita's repos.csv lists for this repository is missing or is not a git "
-                "repository",
+                "the repository's directory is missing or is not a git repository: correct its path in "
+                "repos.csv, the repository list of the `gita` tool",
                 repo=name,
                 reason="path_missing",
             )

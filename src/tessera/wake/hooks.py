@@ -81,9 +81,10 @@ def _report_by_session(
 def own_endpoint(
     harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
 ) -> str | None:
-    """Return the id of the calling agent's registration with the wake service, or None.
+    """Return the id under which the calling agent receives wake-up prompts, or None if it has none.
 
-    The registration can be for the agent's `wake run` process, its tmux pane or its session.
+    The id comes from `environ` if set there. Otherwise it is looked up by the agent's tmux pane or session
+    id.
     """
     if wrapper_id := environ.get(ENDPOINT_VARIABLE):
         return wrapper_id

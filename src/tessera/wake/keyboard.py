@@ -58,9 +58,9 @@ class Keyboard:
 
     Args:
         display: An emulation of the terminal's screen.
-        front: Returns a reason not to type into the terminal's foreground process, or None.
-        discipline: Returns the terminal's mode.
-        behind: Returns True if `display` lags behind the agent's output.
+        front: A callback that checks the foreground process. It returns why typing is unsafe, or None.
+        discipline: A callback that returns the terminal's line discipline (its input mode).
+        behind: A callback that returns True if `display` lags behind the agent's output.
     """
 
     def __init__(
@@ -119,11 +119,12 @@ class Keyboard:
         return screen_analysis.why_not(screen, self._style)
 
     def begin(self, message_id: str, lease_id: str, text: str, within_ms: int, now_us: int) -> Ended | None:
-        """Start typing a wake-up prompt into the terminal.
+        """Start typing a wake-up prompt into the terminal, and return None.
 
-        Return None if typing has started, or the outcome if nothing will be typed. If exactly this `text` was
-        already submitted, report success without typing it again. That happens when the wake service retries
-        because it never received the first outcome.
+        Return an `Ended` result instead, without typing, in two cases:
+
+        - `not_ready`: the terminal cannot take the prompt now.
+        - `written`: this prompt was already submitted with the same `text`.
         """
         if self._written.get(message_id) == text:
             return Ended(lease_id, states.WRITTEN)

@@ -54,7 +54,10 @@ def frame(message_id: str, sender: str, body: str, *, delivery: int = 1, repeat:
     """Return the text to deliver for a wake-up prompt: a header line, the body and a closing line.
 
     The text starts with `[` and ends with `]`, so that the agent program does not run it as a command or open
-    an autocomplete menu. A repeat delivery is labelled as a repeat and omits the body.
+    an autocomplete menu.
+
+    If `repeat` is True, the header shows the attempt number `delivery`, and a pointer to the first delivery
+    replaces the body.
     """
     label = f", delivery {delivery}: a repeat of the same message" if repeat else ""
     content = f"The text is in the first delivery, and in: tessera wake show {message_id}" if repeat else body

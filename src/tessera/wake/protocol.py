@@ -290,7 +290,9 @@ def check_version(request: dict[str, Any]) -> None:
     required = request.get("require", [])
     if not isinstance(required, list):
         raise InvalidRequest(
-            "the `require` field must be a list of capabilities, such as send_dry_run_v1", field="require"
+            "the `require` field must be a list of the service features that the request needs, such as "
+            "send_dry_run_v1",
+            field="require",
         )
     if missing := [capability for capability in required if capability not in CAPABILITIES]:
         raise MissingCapability(missing=missing)

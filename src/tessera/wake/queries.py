@@ -54,7 +54,9 @@ def message(tx: Transaction, request: GetMessage) -> dict[str, Any]:
     elif request.client_id is not None and request.idempotency_key is not None:
         row = tx.one("message_of_key", client_id=request.client_id, idempotency_key=request.idempotency_key)
     else:
-        raise InvalidRequest("specify message_id, or client_id and idempotency_key", field="message_id")
+        raise InvalidRequest(
+            "specify either `message_id`, or both `client_id` and `idempotency_key`", field="message_id"
+        )
     if row is None:
         raise NotFound("the message does not exist: see `tessera wake history`")
     attempts = [

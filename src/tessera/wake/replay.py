@@ -78,10 +78,11 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
 def _dry_run(client: Client, fields: dict[str, Any]) -> dict[str, Any]:
     """Ask the service what would happen if a wake-up prompt were sent. Nothing is stored.
 
-    An older service would ignore `dry_run` and really send the prompt. The request therefore sets `require`,
-    which makes such a service reject it.
+    Raises `MissingCapability` if the running service is too old to support dry runs.
     """
     try:
+        # An older service would ignore `dry_run` and really send the prompt. `require` lists the features
+        # that a request depends on, and a service that lacks one rejects the request.
         return client.call("send", **fields, dry_run=True, require=[DRY_RUN])
     except MissingCapability as error:
         detail = "the running wake service is too old to support --dry-run: restart it"

@@ -1,6 +1,6 @@
-"""Row types for the results of the message store's SQL statements, with fields in column order.
+"""Row types for queries on the SQLite database of wake-up prompts, with fields in column order.
 
-Times are Unix time in milliseconds, as in the protocol. States are defined in `states.py`.
+Times are Unix time in milliseconds. States are defined in `states.py`.
 """
 
 from __future__ import annotations

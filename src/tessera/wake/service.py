@@ -81,8 +81,8 @@ class Service:
     async def start(self) -> None:
         """Prepare the wake service to handle requests after a start or restart.
 
-        This marks `tessera wake run` sessions as unreachable until they reconnect. It also deletes old events
-        and adds any missing prompts to the log file `capture.jsonl`.
+        This marks `tessera wake run` sessions as unreachable until they reconnect, and deletes old events. It
+        also brings `capture.jsonl`, the log of accepted prompts, up to date with the database.
         """
         self._instance = await self.run(lambda tx: str(tx.one("instance").value))
         await self.run(endpoint_registry.all_stale)
@@ -179,7 +179,10 @@ class Service:
         An unknown session may have just started, so the running agents are listed again before giving up.
         """
         if request.program is None or request.session_id is None:
-            raise InvalidRequest("specify endpoint_id, or program and session_id", field="endpoint_id")
+            raise InvalidRequest(
+                "identify the agent session with either `endpoint_id`, or both `program` and `session_id`",
+                field="endpoint_id",
+            )
         if request.home is not None:
             self.sessions.add_home(request.program, Path(request.home))
         for age_us in (limits.CHECK_US, 0):

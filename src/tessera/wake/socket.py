@@ -62,7 +62,9 @@ def _activated_socket() -> Listener | None:
     inherited = socket.socket(fileno=_LISTEN_FDS_START)
     os.set_inheritable(_LISTEN_FDS_START, False)
     if inherited.family != socket.AF_UNIX:
-        raise InvalidRequest("socket activation must provide a Unix socket, but it provided another kind")
+        raise InvalidRequest(
+            "socket activation must provide a Unix socket: set the socket unit's ListenStream to a file path"
+        )
     path = Path(inherited.getsockname())
     return Listener(inherited, path, path.lstat().st_ino)
 
@@ -97,9 +99,9 @@ def peer_check() -> str:
 
 
 def check_peer(peer: socket.socket) -> None:
-    """Raise `Forbidden` if the peer runs as another user.
+    """Raise `Forbidden` if the process at the other end of a Unix socket runs as another user.
 
-    On platforms without peer credentials, the directory's permissions are the only check.
+    Does nothing on platforms that cannot report that user. Only file permissions protect the socket there.
     """
     uid: int | None = None
     if peer_check() == "so_peercred":

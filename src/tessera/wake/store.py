@@ -147,8 +147,7 @@ class Store:
                 connection.execute("insert into meta values ('instance', ?)", (self.runtime.new_id("w_"),))
             if connection.execute("pragma application_id").get != APPLICATION_ID:
                 raise Storage(
-                    "the wake service's database file is not a wake message store: it belongs to another "
-                    "application"
+                    f"{self.path} is not a wake message store: it is another application's database"
                 )
             if connection.execute("pragma user_version").get > SCHEMA_VERSION:
                 raise Storage("this message store was written by a newer version: upgrade Tessera")

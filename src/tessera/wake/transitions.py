@@ -18,10 +18,10 @@ def retry_delay_ms(attempts: int) -> int:
 
 
 def deferred(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Record why a wake-up prompt's delivery has to wait, and since when.
+    """Record why a wake-up prompt's delivery has to wait.
 
-    The start time is used later to time out long waits. It is not set when waiting for the user or for a busy
-    agent, because those waits have no limit.
+    `deferred_since` records when the wait began, so that the wait can time out. It is None if the cause is
+    the user or a busy agent, because those waits never time out.
     """
     since = None if reason in states.HUMAN else row.deferred_since or now
     if (row.deferred_reason, row.deferred_since) == (reason, since):
@@ -69,8 +69,8 @@ def put_back(row: MessageRow, now: int, reason: str) -> MessageRow:
 def written(row: MessageRow, now: int) -> MessageRow:
     """Mark a wake-up prompt as delivered.
 
-    If the agent must acknowledge the prompt, the new state is `awaiting_ack`. Otherwise the prompt is
-    finished, and its final state is called `injected`.
+    The new state is `awaiting_ack` if the agent must acknowledge the prompt. Otherwise it is `injected`,
+    which is final.
     """
     released = replace(row, lease_id=None, lease_expires_at=None, next_attempt_at=None, updated_at=now)
     if row.ack_mode == "injected":

@@ -89,8 +89,7 @@ class TypingAttempt:
     def wait_us(self, now_us: int) -> int:
         """Return how many microseconds to sleep before checking the terminal's screen again.
 
-        The sleep is shorter just after the prompt was pasted, and just before this attempt is due to send
-        Enter.
+        The sleep is shorter just after pasting the prompt, and just before pressing Enter.
         """
         if self._entered_us is None and self._proven_us is not None:
             return max(0, min(POLL_US, self._proven_us + self._pause_us - now_us))
@@ -98,9 +97,10 @@ class TypingAttempt:
         return POLL_US // 10 if is_fresh else POLL_US
 
     def refused(self, reason: str) -> Result:
-        """Give up on entering a prompt into the terminal, and return the attempt's result.
+        """Build the result for a prompt that could not be submitted in the terminal, because of `reason`.
 
-        The result is `staged` if the text was already pasted, and `not_ready` if nothing was written.
+        The status is `not_ready` if nothing was typed. It is `staged` (pasted but unconfirmed) if the text
+        may still be in the input box.
         """
         return Result(states.NOT_READY if self._pasted_us is None else states.STAGED, reason)
 

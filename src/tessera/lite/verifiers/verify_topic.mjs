@@ -2,19 +2,22 @@
 //
 //     node verify_topic.mjs ROWS [--last-hash HASH] [--payer ACCOUNT]... [--claims CLAIMS] [--secret SECRET]
 //
-// ROWS    A file with all entries (rows) of one log (topic), from `tessera lite export ROLE` or from the Hedera
-//         ledger's REST API. Either JSON Lines, or JSON with a "messages" list.
-// HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
-// ACCOUNT A sender account whose messages are trusted. Default: all accounts.
-// CLAIMS  A file from `tessera lite export ROLE --claims`. Each claim is compared with its message.
-// SECRET  A file with the workspace's secret in hex, to check the ids in CLAIMS against the messages.
+// Each row of the log is one agent's request for a task. There is one log for each agent role, such as
+// role_writer.
 //
-// Requires only Node 20. Exits with 0 if the topic is valid, 1 if it is not (see the line starting with
-// FAILED), and 2 if the input is unusable (see the line starting with error).
+// ROWS    A file with the whole log, from `tessera lite export role_writer` or from the Hedera ledger's REST
+//         API. Either JSON Lines, or JSON with a "messages" list.
+// HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
+// ACCOUNT A sender account whose rows are trusted. Default: all accounts.
+// CLAIMS  Tessera's own records, from `tessera lite export role_writer --claims`, to compare with the log.
+// SECRET  A file with the workspace's secret in hex, to check the ids in CLAIMS against the log.
+//
+// Requires only Node 20. Exits with 0 if the log is valid, 1 if it is not (see the line starting with FAILED),
+// and 2 if the input is unusable (see the line starting with error).
 //
 // Each row has a running hash, computed as on Hedera: the SHA-384 of the previous hash, the row's metadata and
-// the message's own SHA-384, as serialized by Java's ObjectOutputStream. Claims with the same task and fencing
-// token form a contest, which the first valid claim wins.
+// the message's own SHA-384, as serialized by Java's ObjectOutputStream. Among rows with the same task and
+// fencing token (a "contest"), the first valid row wins.
 
 import { createHash, createHmac } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -107,9 +110,9 @@ function checked(rows) {
       if (!(error instanceof RangeError || error instanceof TypeError)) throw error;
       throw new Failed(`row ${number}: malformed timestamp, id, number or message`);
     }
-    if (row.topic_id !== rows[0].topic_id) throw new Failed(`row ${number}: belongs to another topic than the first row`);
+    if (row.topic_id !== rows[0].topic_id) throw new Failed(`row ${number}: its topic_id differs from row 1's, so the file mixes different logs`);
     if (row.running_hash_version !== 3 || digest.toString("base64") !== row.running_hash) {
-      throw new Failed(`row ${number}: its running hash does not match its content and the previous row`);
+      throw new Failed(`row ${number}: its running hash is wrong, so the log was altered or corrupted`);
     }
     if (time <= last) throw new Failed(`row ${number}: its timestamp is not later than the previous row's`);
     [previous, last] = [digest, time];
@@ -152,7 +155,7 @@ const contest = (claim) => `${claim.task} ${claim.fencing_token}`;
 function compare(claim, found, won, secret) {
   const [name, proof] = [`claim ${claim.claim_id}`, claim.proof];
   if (proof === null) {
-    if (["claimed", "missed"].includes(claim.state)) throw new Failed(`${name}: the claim is recorded as ${claim.state}, but has no log position`);
+    if (["claimed", "missed"].includes(claim.state)) throw new Failed(`${name}: the --claims file lists this claim as ${claim.state}, but does not say which log row records it`);
     return;
   }
   const number = proof.sequence_number;
@@ -160,7 +163,7 @@ function compare(claim, found, won, secret) {
   const { row, message } = found[number - 1];
   for (const field of ["topic_id", "running_hash", "consensus_timestamp"]) {
     if (proof[field] !== null && proof[field] !== row[field]) {
-      throw new Failed(`${name}: its ${field} differs from row ${number} of the log`);
+      throw new Failed(`${name}: the --claims file and log row ${number} disagree on ${field}`);
     }
   }
   const logged = claimOf(found[number - 1]);
@@ -169,16 +172,16 @@ function compare(claim, found, won, secret) {
     throw new Failed(`${name}: row ${number} does not contain this claim's message, or the message is invalid`);
   }
   if (logged.fencing_token !== claim.fencing_token || logged.lease_seconds !== claim.lease_seconds) {
-    throw new Failed(`${name}: the claim's fencing token or lease duration does not match log row ${number}`);
+    throw new Failed(`${name}: the --claims file and log row ${number} disagree on fencing_token or lease_seconds`);
   }
   const wins = won.get(contest(logged))?.claim.claim_id === claim.claim_id;
   if (wins !== (claim.state === "claimed") && claim.state !== "void") {
-    throw new Failed(`${name}: the claim is recorded as ${claim.state}, but the log shows that it ${wins ? "won" : "lost"}`);
+    throw new Failed(`${name}: the --claims file lists this claim as ${claim.state}, but the log shows that it ${wins ? "won" : "lost"}`);
   }
   for (const [field, named] of secret === null ? [] : Object.entries(NAMED)) {
     const content = `lite_claim_v1\0${field.split("_")[0]}\0${claim[named]}`;
     if (createHmac("sha256", secret).update(content).digest("hex") !== logged[field]) {
-      throw new Failed(`${name}: its ${named} is not the one in row ${number} of the log`);
+      throw new Failed(`${name}: the --claims file and log row ${number} disagree on ${named}, or --secret is wrong`);
     }
   }
 }
@@ -198,7 +201,7 @@ function winner(row, logged, claim) {
   const [name, token] = [`row ${row.sequence_number}: ${logged.claim_id}`, logged.fencing_token];
   if (claim === undefined) return `${name} won task ${logged.task} under token ${token}`;
   if (claim.proof === null && claim.state !== "void") {
-    throw new Failed(`${name} won the task in the log, but the --claims file lists it as ${claim.state}, with no proof`);
+    throw new Failed(`${name} won the task in the log, but the --claims file still lists that claim as ${claim.state}: run \`tessera lite recover\` and export the claims again`);
   }
   const free = claim.state === "void" ? ", void: it got no lease" : "";
   return `${name} won task ${claim.task_id} under token ${token} for ${claim.agent_id}${free}`;
@@ -222,7 +225,7 @@ function documents(path, name) {
   if (found.length === 0) throw new Unreadable(`${path}: contains no ${name}, so there is nothing to check`);
   for (const needed of NEEDED[name]) {
     if (!found.every((item) => isObject(item) && needed in item)) {
-      throw new Unreadable(`${path}: one of its ${name} is missing the field ${needed}`);
+      throw new Unreadable(`${path}: expected a list of ${name} that all have the field ${needed}`);
     }
   }
   return found;
@@ -243,7 +246,7 @@ function content(path) {
 // Read a hex secret from a file.
 function secretIn(path) {
   const text = content(path).trim();
-  if (!/^([0-9a-f]{2})+$/.test(text)) throw new Unreadable(`${path}: the secret must contain only hex digits`);
+  if (!/^([0-9a-f]{2})+$/.test(text)) throw new Unreadable(`${path}: the --secret file must contain only hex digits`);
   return Buffer.from(text, "hex");
 }
 
@@ -273,7 +276,7 @@ function main() {
   const saved = values["last-hash"];
   if (saved !== undefined) print(`row ${findHash(found, saved)} has the saved hash`);
   const idle = values.payer.find((payer) => found.every(({ row }) => row.payer_account_id !== payer));
-  if (idle !== undefined) throw new Unreadable(`--payer ${idle}: this account sent none of the rows`);
+  if (idle !== undefined) throw new Unreadable(`--payer ${idle}: no message in the log is from this account: check the id`);
   const counts = ({ row }) => values.payer.length === 0 || values.payer.includes(row.payer_account_id);
   const read = found.filter(counts).map((item) => ({ row: item.row, claim: claimOf(item) }));
   const logged = read.filter(({ claim }) => claim !== null);
@@ -282,7 +285,7 @@ function main() {
   const listed = values.claims !== undefined ? documents(values.claims, "claims") : [];
   const ours = listed.filter((claim) => claim.topic_id === found[0].row.topic_id);
   if (listed.length > 0 && ours.length === 0) {
-    throw new Unreadable(`${values.claims}: none of its claims belongs to this topic: export both files for the same role`);
+    throw new Unreadable(`${values.claims}: these claims belong to a different log: run \`tessera lite export ROLE\` with and without --claims, using the same ROLE`);
   }
   const claims = new Map(ours.map((claim) => [claim.claim_id, claim]));
   const secret = values.secret !== undefined ? secretIn(values.secret) : null;

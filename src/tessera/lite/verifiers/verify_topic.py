@@ -2,19 +2,22 @@
 
     python verify_topic.py ROWS [--last-hash HASH] [--payer ACCOUNT]... [--claims CLAIMS] [--secret SECRET]
 
-ROWS    A file with all entries (rows) of one log (topic), from `tessera lite export ROLE` or from the Hedera
-        ledger's REST API. Either JSON Lines, or JSON with a "messages" list.
-HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
-ACCOUNT A sender account whose messages are trusted. Default: all accounts.
-CLAIMS  A file from `tessera lite export ROLE --claims`. Each claim is compared with its message.
-SECRET  A file with the workspace's secret in hex, to check the ids in CLAIMS against the messages.
+Each row of the log is one agent's request for a task. There is one log for each agent role, such as
+role_writer.
 
-Requires only Python. Exits with 0 if the topic is valid, 1 if it is not (see the line starting with FAILED),
+ROWS    A file with the whole log, from `tessera lite export role_writer` or from the Hedera ledger's REST
+        API. Either JSON Lines, or JSON with a "messages" list.
+HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
+ACCOUNT A sender account whose rows are trusted. Default: all accounts.
+CLAIMS  Tessera's own records, from `tessera lite export role_writer --claims`, to compare with the log.
+SECRET  A file with the workspace's secret in hex, to check the ids in CLAIMS against the log.
+
+Requires only Python. Exits with 0 if the log is valid, 1 if it is not (see the line starting with FAILED),
 and 2 if the input is unusable (see the line starting with error).
 
 Each row has a running hash, computed as on Hedera: the SHA-384 of the previous hash, the row's metadata and
-the message's own SHA-384, as serialized by Java's ObjectOutputStream. Claims with the same task and fencing
-token form a contest, which the first valid claim wins.
+the message's own SHA-384, as serialized by Java's ObjectOutputStream. Among rows with the same task and
+fencing token (a "contest"), the first valid row wins.
 """
 
 from __future__ import annotations
@@ -116,9 +119,9 @@ def checked(rows: list[Row]) -> Found:
         except (ValueError, TypeError, struct.error):
             raise Failed(f"row {number}: malformed timestamp, id, number or message") from None
         if row["topic_id"] != rows[0]["topic_id"]:
-            raise Failed(f"row {number}: belongs to another topic than the first row")
+            raise Failed(f"row {number}: its topic_id differs from row 1's, so the file mixes different logs")
         if row["running_hash_version"] != 3 or base64.b64encode(digest).decode() != row["running_hash"]:
-            raise Failed(f"row {number}: its running hash does not match its content and the previous row")
+            raise Failed(f"row {number}: its running hash is wrong, so the log was altered or corrupted")
         if consensus_ns <= last_ns:
             raise Failed(f"row {number}: its timestamp is not later than the previous row's")
         previous, last_ns = digest, consensus_ns
@@ -178,7 +181,10 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
     name, proof = f"claim {claim['claim_id']}", claim["proof"]
     if proof is None:
         if claim["state"] in ("claimed", "missed"):
-            raise Failed(f"{name}: the claim is recorded as {claim['state']}, but has no log position")
+            raise Failed(
+                f"{name}: the --claims file lists this claim as {claim['state']}, but does not say which "
+                "log row records it"
+            )
         return
     number = proof["sequence_number"]
     if type(number) is not int or not 1 <= number <= len(found):
@@ -186,25 +192,29 @@ def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
     row, message = found[number - 1]
     for field in ("topic_id", "running_hash", "consensus_timestamp"):
         if proof[field] is not None and proof[field] != row[field]:
-            raise Failed(f"{name}: its {field} differs from row {number} of the log")
+            raise Failed(f"{name}: the --claims file and log row {number} disagree on {field}")
     logged = claim_of(row, message)
     if logged is None and claim["state"] != "claimed" and f'"{claim["claim_id"]}"'.encode() in message:
         return  # arrived too late
     if logged is None or logged["claim_id"] != claim["claim_id"]:
         raise Failed(f"{name}: row {number} does not contain this claim's message, or the message is invalid")
     if logged["fencing_token"] != claim["fencing_token"] or logged["lease_seconds"] != claim["lease_seconds"]:
-        raise Failed(f"{name}: the claim's fencing token or lease duration does not match log row {number}")
+        raise Failed(
+            f"{name}: the --claims file and log row {number} disagree on fencing_token or lease_seconds"
+        )
     best = won.get((logged["task"], logged["fencing_token"]))
     wins = best is not None and best[1]["claim_id"] == claim["claim_id"]
     if wins != (claim["state"] == "claimed") and claim["state"] != "void":
         raise Failed(
-            f"{name}: the claim is recorded as {claim['state']}, but the log shows that it "
+            f"{name}: the --claims file lists this claim as {claim['state']}, but the log shows that it "
             f"{'won' if wins else 'lost'}"
         )
     for field, named in NAMED.items():
         content = f"lite_claim_v1\0{field.split('_')[0]}\0{claim[named]}".encode()
         if secret and hmac.new(secret, content, "sha256").hexdigest() != logged[field]:
-            raise Failed(f"{name}: its {named} is not the one in row {number} of the log")
+            raise Failed(
+                f"{name}: the --claims file and log row {number} disagree on {named}, or --secret is wrong"
+            )
 
 
 def documents(path: str, name: str) -> list[Row]:
@@ -227,7 +237,7 @@ def documents(path: str, name: str) -> list[Row]:
         raise Unreadable(f"{path}: contains no {name}, so there is nothing to check")
     for needed in NEEDED[name]:
         if not all(type(item) is dict and needed in item for item in found):
-            raise Unreadable(f"{path}: one of its {name} is missing the field {needed}")
+            raise Unreadable(f"{path}: expected a list of {name} that all have the field {needed}")
     return found
 
 
@@ -245,7 +255,7 @@ def secret_in(path: str) -> bytes:
     """Read a hex secret from a file."""
     text = content(path).strip()
     if not re.fullmatch("([0-9a-f]{2})+", text, re.ASCII):
-        raise Unreadable(f"{path}: the secret must contain only hex digits")
+        raise Unreadable(f"{path}: the --secret file must contain only hex digits")
     return bytes.fromhex(text)
 
 
@@ -272,7 +282,7 @@ def main(args: argparse.Namespace) -> Iterator[str]:
         yield f"row {find_hash(found, args.last_hash)} has the saved hash"
     for payer in args.payer:
         if all(row["payer_account_id"] != payer for row, _ in found):
-            raise Unreadable(f"--payer {payer}: this account sent none of the rows")
+            raise Unreadable(f"--payer {payer}: no message in the log is from this account: check the id")
     counted = [item for item in found if not args.payer or item[0]["payer_account_id"] in args.payer]
     logged = [(row, claim) for row, message in counted if (claim := claim_of(row, message)) is not None]
     won: Won = {}  # the winner of each contest, in topic order
@@ -282,7 +292,8 @@ def main(args: argparse.Namespace) -> Iterator[str]:
     claims = {item["claim_id"]: item for item in listed if item["topic_id"] == found[0][0]["topic_id"]}
     if listed and not claims:
         raise Unreadable(
-            f"{args.claims}: none of its claims belongs to this topic: export both files for the same role"
+            f"{args.claims}: these claims belong to a different log: run `tessera lite export ROLE` with "
+            "and without --claims, using the same ROLE"
         )
     secret = secret_in(args.secret) if args.secret is not None else None
     for claim in claims.values():
@@ -305,8 +316,8 @@ def winner(row: Row, logged: Row, claim: Row | None) -> str:
         return f"{name} won task {logged['task']} under token {token}"
     if claim["proof"] is None and claim["state"] != "void":
         raise Failed(
-            f"{name} won the task in the log, but the --claims file lists it as {claim['state']}, with no "
-            "proof"
+            f"{name} won the task in the log, but the --claims file still lists that claim as "
+            f"{claim['state']}: run `tessera lite recover` and export the claims again"
         )
     void = ", void: it got no lease" if claim["state"] == "void" else ""
     return f"{name} won task {claim['task_id']} under token {token} for {claim['agent_id']}{void}"

@@ -60,7 +60,7 @@ class FileEndpoint:
         descriptor = os.open(self._path, flags, 0o600)
         try:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-                raise OSError(0, "not a file")
+                raise OSError(0, "the destination is not a regular file")
             while data:
                 data = data[os.write(descriptor, data) :]
             os.fsync(descriptor)

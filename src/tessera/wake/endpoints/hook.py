@@ -1,7 +1,7 @@
 """Deliver each wake-up prompt by passing it to a command, such as `codex queue`.
 
-Nothing is typed into a terminal, so the user's own typing is never disturbed. Once the command has accepted a
-prompt, a retry does not pass that prompt to the command again.
+Nothing is typed into a terminal, so the user's own typing is never disturbed. If the command has already
+accepted a prompt, an automatic retry reports success without running the command again.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class HookEndpoint:
         return await owner_liveness(self._row)
 
     async def ready(self, message: MessageRow) -> str | None:
-        """Return None: this endpoint is always ready.
+        """Return None, meaning that there is no reason to delay `message`.
 
         If the agent is busy, its own input queue keeps the text until the agent can read it.
         """

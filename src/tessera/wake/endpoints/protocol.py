@@ -28,13 +28,13 @@ class Gate(Protocol):
     async def typing(self) -> bool:
         """Call just before writing a prompt to the agent's session, to record that writing has begun.
 
-        If this returns False, the delivery attempt is no longer current and must stop.
+        If this returns False, do not write: the delivery was called off, for example by a timeout.
         """
 
     async def typed(self) -> bool:
         """Call just after writing a prompt to the agent's session, to record that the text is there.
 
-        If this returns False, the attempt has lost its lease on the prompt. Do not press Enter.
+        If this returns False, do not press Enter: the delivery was called off, for example by a timeout.
         """
 
     def late(self) -> bool:

@@ -3,7 +3,7 @@
 The tmux and pty endpoints use these pure functions before and after typing a wake-up prompt. They recognize
 an input box by these conventions:
 
-- The box starts with a prompt symbol. In Claude Code a no-break space follows it, or a plain space in menus.
+- The box starts with a prompt symbol. Claude Code adds a no-break space, which its menus lack.
 - Suggested text is faint, and typed text is not.
 - An application that hides the terminal's cursor draws its own cursor as a single reverse-video cell.
 

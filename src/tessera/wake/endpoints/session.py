@@ -23,7 +23,7 @@ from tessera.wake.states import Result
 class SessionEndpoint:
     """Delivers wake-up prompts through an agent program's own API instead of its terminal.
 
-    This also applies to an agent that runs in a registered terminal, because the API is preferred to typing.
+    When such an API is available, it is used even if the user registered the agent's terminal for typing.
     """
 
     def __init__(self, row: EndpointRow, session: Session | None, sessions: LiveSessions) -> None:
@@ -32,8 +32,11 @@ class SessionEndpoint:
     async def identify(self) -> Liveness:
         """Check whether the agent's session still exists.
 
-        The result is `live` if the latest scan found the session. If not, the result is `gone` if the agent's
-        process has exited, and otherwise `stale` (unreachable for now).
+        The result is one of:
+
+        - `live`: the session is among the running sessions that were last discovered.
+        - `gone`: the agent's process has exited.
+        - `stale`: the session cannot be found for now, but may return.
         """
         if self._session is not None:
             return ALIVE

@@ -102,7 +102,7 @@ def capture(socket: str, pane: str) -> PaneSnapshot:
         clients.append(out.pop(0).split(" ")[1:])
     fields = out.pop(0).split(" ", 13) if out else []
     if len(fields) < 14 or fields[1] != pane:  # tmux returns empty fields for a missing pane.
-        raise Gone("there is no such pane")
+        raise Gone(f"tmux pane {pane} does not exist")
     keys = [int(activity) for activity, control, _, current in clients if control != "1" and current == pane]
     remote = any(control == "1" and session == fields[12] for _, control, session, _ in clients)
     cursor = (int(fields[9]), int(fields[10])) if fields[8] == "1" else None
@@ -151,7 +151,7 @@ class TmuxEndpoint:
         """Check that the registered tmux pane still exists and has not been replaced.
 
         A pane with a shell in the foreground is reported as unavailable (`stale`), because the shell would
-        execute pasted text. `allow_shell` turns this check off.
+        execute pasted text. A pane that was registered with `allow_shell` may run a shell.
         """
         try:
             seen = await self._capture()
@@ -185,8 +185,8 @@ class TmuxEndpoint:
         """Paste a wake-up prompt into the agent's input box, press Enter and confirm the submission.
 
         A retry first checks what earlier attempts left behind. If the prompt is still in the input box, only
-        Enter is pressed. If it is unclear whether the prompt was submitted, it is typed again so that it is
-        not lost, and labelled as a repeat.
+        Enter is pressed. If an earlier submission is in doubt, the prompt is pasted again and labelled as a
+        repeat.
         """
         typing = False
         allowed: Action | None = None

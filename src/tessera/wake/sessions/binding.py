@@ -34,13 +34,12 @@ class _Step(NamedTuple):
 def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     """Give each discovered agent session an endpoint (a stored destination for wake-up prompts).
 
-    Return the endpoint ids, keyed by session name. A session that runs inside a registered terminal shares
-    that terminal's endpoint. Any other session gets a separate endpoint if it accepts messages, runs in a
-    known repository and was not detached by the user.
+    Return the endpoint ids, keyed by session name. If the user has registered the session's terminal, that
+    endpoint is reused. Otherwise, a session is skipped if it cannot accept messages, runs outside the known
+    repositories, or was unregistered by the user.
 
-    Unfinished prompts move from a session's earlier endpoints to its current one, unless the same agent
-    process may already have received them. A prompt that cannot move yet, for example during a delivery
-    attempt, is moved by a later call.
+    Unfinished prompts follow a session to its new endpoint, except for prompts that the agent may already
+    have seen. A prompt in the middle of a delivery attempt is moved by a later call.
     """
     # Of several sessions in one terminal, the outermost comes first.
     found = sorted(found, key=lambda entry: len(entry.ancestry))
@@ -105,10 +104,10 @@ def _process_of(row: EndpointRow) -> int | None:
 
 
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
-    """Return True if prompts for `terminal` may be sent through the agent program's own API.
+    """Return True if wake-up prompts addressed to `terminal` may go through `session`'s API instead.
 
-    This is allowed for tmux panes and ptys, and for sessions that Tessera's Codex hook registered. It is not
-    allowed if the user chose delivery by command or file.
+    The API replaces typing into a tmux pane or pty, and Tessera's own `codex queue` command. It never
+    replaces a command or file that the user chose for delivery.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 
@@ -120,7 +119,8 @@ def _is_process(row: EndpointRow, session: Session) -> bool:
 def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
     """Build the database row that registers a discovered agent session for wake-up prompts.
 
-    If the session's process already has a row (`same`), return an updated copy with the same id.
+    `same` is the existing row for the session's process, if any. It is copied with a new name and target, and
+    keeps its id.
     """
     target = json_text({name: getattr(session, name) for name in _TARGET_FIELDS})
     if same is not None:
@@ -166,9 +166,10 @@ def _step(
 
 
 def _write(tx: Transaction, step: _Step) -> None:
-    """Save the changes that `step` describes for one agent session's registration.
+    """Save an agent session's endpoint (its stored destination for wake-up prompts).
 
-    Earlier registrations are marked as replaced, and the prompts in `step.moving` move to the current one.
+    The old endpoints in `step.ending` are marked as replaced. The prompts in `step.moving` are redirected to
+    `step.endpoint`.
     """
     endpoint_id = step.endpoint.endpoint_id
     for row in step.ending:

@@ -86,8 +86,7 @@ def _is_own_socket(path: object) -> bool:
 async def deliver(session: Session, message_id: str, text: str) -> Result:
     """Write a wake-up prompt to the Claude Code session's socket.
 
-    The prompt has priority `later`, so a busy agent finishes its current turn and handles the prompt in a new
-    one. With priority `next`, the prompt would join the current turn.
+    The prompt is sent with Claude Code's priority `later`, so a busy agent finishes its current turn first.
     """
     line = {
         "msgV": 1,

@@ -1,8 +1,8 @@
-"""Codex sessions, which receive messages through `codex queue`.
+"""Find running Codex sessions, and send them wake-up prompts with `codex queue`.
 
-Codex normally runs the agent in a background server, which also lists the open conversations. A Codex
-terminal UI started with `--no-daemon`, `-c` or `--dangerously-bypass-hook-trust` runs the agent itself. Such
-a terminal accepts queued messages only after the user has sent a first message.
+Codex normally runs its conversations in a background server, which can list them. Some flags make Codex run
+without the server: `--no-daemon`, `-c` and `--dangerously-bypass-hook-trust`. Such a session accepts queued
+messages only after the user has sent a first message.
 """
 
 from __future__ import annotations
@@ -184,10 +184,10 @@ def _queue(session: Session, text: str) -> Result:
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
-    """Return the wake-up prompt ids in `message_ids` that appear in the session's transcript.
+    """Return the prompt ids in `message_ids` that Codex has read, and try to unblock the others.
 
-    Codex pauses its message queue after an interruption. If one of these prompts is stuck in the paused
-    queue, this function also tries to resume the queue.
+    A prompt counts as read once it appears in the session's transcript. Unread prompts wait in Codex's input
+    queue, which Codex pauses when the user interrupts a turn.
     """
     wanted = set(message_ids)
     found = await asyncio.to_thread(_delivered, session, wanted)
@@ -215,10 +215,10 @@ async def _release_held(session: Session, message_ids: set[str]) -> None:
 
 
 def _held(session: Session, message_ids: set[str]) -> str | None:
-    """Return Codex's id for a wake-up prompt that is stuck in Codex's message queue, or None.
+    """Find a wake-up prompt that is stuck at the front of an idle Codex session's input queue.
 
-    A prompt is stuck if it is first in the queue while the conversation is idle. Only the prompts in
-    `message_ids` are considered. Return None if the user's own messages are also waiting.
+    Return Codex's id for the prompt, or None if none of `message_ids` is stuck. Also return None if the queue
+    holds a message from the user, because resuming the queue would run that message too.
     """
     with suppress(ServerError), connected(Path(session.home)) as server:
         if server.thread(session.session_id).session_status == "idle":

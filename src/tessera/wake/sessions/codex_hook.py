@@ -1,7 +1,6 @@
-"""Register sessions of older Codex releases with the wake service, which sends them prompts.
+"""A Codex startup hook that registers the new session to receive wake-up prompts.
 
-Codex 0.177 lists its open conversations, so the wake service finds them by itself. Earlier releases do not,
-so a hook registers each session when it starts.
+Only releases before Codex 0.177 need this. From 0.177 on, Tessera finds the sessions automatically.
 """
 
 from __future__ import annotations
@@ -32,8 +31,8 @@ _TERMINAL_VARIABLES: Final = frozenset({"TMUX", "TMUX_PANE", ENDPOINT_VARIABLE})
 def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
     """Return `environ`, without any variables that may describe the wrong terminal.
 
-    One Codex server serves several terminals, and its hooks inherit the environment of the terminal that
-    started it. Terminal variables are therefore removed if that server started this process.
+    Codex can serve several terminals from one background server, which keeps the first terminal's
+    environment. Terminal variables are therefore dropped when this process runs under that server.
     """
     agent = _agent()
     if agent is None or _SERVER not in running_programs.words(agent):
@@ -42,12 +41,15 @@ def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]) -> str | None:
-    """Register a Codex session to get wake-up prompts through `codex queue`. Return its endpoint id.
+    """Register a Codex session to get wake-up prompts through `codex queue`.
 
     `codex queue` will run with the session's executable, configuration directory and PATH.
 
-    Return None without registering if the session was started by `codex exec` or is outside all known
-    repositories. Sessions that the wake service can find by itself are skipped too.
+    Return the registration's id, or None if the session is skipped. A session is skipped if it:
+
+    - was started by `codex exec`
+    - runs in Codex's background server, where Tessera finds it automatically
+    - is outside the repositories listed in gita (a multi-repository tool)
     """
     session, folder = payload.get("session_id"), payload.get("cwd")
     if not isinstance(session, str) or not isinstance(folder, str):

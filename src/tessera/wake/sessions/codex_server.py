@@ -128,9 +128,9 @@ class Server:
         return _convert(self._call("thread/read", threadId=thread_id, includeTurns=False), _Read).thread
 
     def terminal_port(self, thread_id: str) -> int | None:
-        """Return the TCP port that identifies the Codex process showing a conversation, or None.
+        """Return the TCP port of the Codex terminal UI that shows conversation `thread_id`, or None.
 
-        Each Codex terminal UI runs an MCP server on its own port.
+        Each terminal UI runs an MCP server on a different port, so the port tells them apart.
         """
         try:
             value = self._list(
@@ -217,7 +217,7 @@ def connected(home: Path) -> Iterator[Server]:
             max_size=_RESPONSE_BYTES_MAX,
         )
     except TimeoutError as error:
-        raise ServerError(f"{path} did not respond") from error
+        raise ServerError(f"the Codex server at {path} did not respond") from error
     except OSError as error:
         raise NoServer(f"{path}: {error.strerror}") from error
     except WebSocketException as error:

@@ -1,8 +1,7 @@
 """Find the running agent sessions that can receive wake-up prompts.
 
-Sessions are found automatically through the agent programs' configuration directories, and matched to a
-repository by their working directory. A session that runs in a terminal that the user registered is not
-registered a second time.
+Sessions are found through the agent programs' configuration directories, and matched to a repository by their
+working directory. Each session is then registered, unless the user has already registered its terminal.
 """
 
 from __future__ import annotations
@@ -29,8 +28,9 @@ Run = Callable[..., Awaitable[Any]]
 def homes_of(name: str, program: Program, environ: Mapping[str, str]) -> set[Path]:
     """Return the configuration directories of an agent program.
 
-    They are taken from `environ` and from the environments of the program's running processes.
-    `TESSERA_WAKE_FIND=own` ignores the processes, and `TESSERA_WAKE_FIND=none` returns no directories.
+    By default, they are taken from `environ` and from the environments of the program's running processes. To
+    use only `environ`, set the variable `TESSERA_WAKE_FIND` to `own`. To get no directories, set it to
+    `none`.
     """
     mode = environ.get("TESSERA_WAKE_FIND", "all")
     if mode == "none":
@@ -43,8 +43,9 @@ def homes_of(name: str, program: Program, environ: Mapping[str, str]) -> set[Pat
 class LiveSessions:
     """Finds and tracks the running agent sessions of the current user.
 
-    `run` executes a transaction on the wake service's database. `run_blocking` executes any other function on
-    the same thread.
+    Args:
+        run: A callback that runs a function in a database transaction.
+        run_blocking: A callback that runs a blocking function on the database's thread.
     """
 
     def __init__(

@@ -71,7 +71,7 @@ class Program(Protocol):
 
         - `written`: the agent program received the text.
         - `not_ready`: it definitely did not receive the text.
-        - `staged`: delivery is uncertain. To avoid a duplicate, the text is not sent to this session again.
+        - `staged`: the text was sent, but may not have arrived. It is not sent to this session again.
         - `gone`: the session has ended.
         """
 
