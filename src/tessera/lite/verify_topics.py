@@ -63,7 +63,9 @@ def verify_topics(
     """
     topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
-        raise NotFound("this store has no role that uses this topic as its claim log: check the topic id")
+        raise NotFound(
+            "this store has no log of task claims with that topic id: omit the id to verify all logs"
+        )
     found = []
     for located in topics:
         topic_log = log_for(log, located.is_local)

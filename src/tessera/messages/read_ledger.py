@@ -137,7 +137,7 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
             )
         if node.filename in chain.rows:
             raise LedgerDamaged(
-                "the sent-message ledger lists a message twice: "
+                "the history of sent messages is damaged, because it lists a message twice: "
                 f"{ledger.sent.path}/commits/{name}.json repeats {node.filename}"
             )
         chain.rows[node.filename] = ledger.committed_row(node)
@@ -206,8 +206,8 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
         extra = ledger.row(filename)
         if extra is None or ledger_documents.digest(extra) != intent.active.record_digest:
             raise LedgerDamaged(
-                f"{ledger.sent.path}/active.json does not match the partly sent message in "
-                f"messages/{filename}.json"
+                f"the files of an interrupted send disagree: {ledger.sent.path}/active.json does not match "
+                f"the partly sent message in messages/{filename}.json"
             )
         explained = explained | {ledger_documents.digest(next_node(index, extra))}
     for name in ledger.stems(COMMITS, "hash chain entry"):
