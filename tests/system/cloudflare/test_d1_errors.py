@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from collections.abc import Iterator
 from contextlib import closing
@@ -17,7 +18,7 @@ from tessera.core.names import VERSION
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.settings import from_environ
 from tessera.library import Tessera
-from tessera.storage.d1.engine import D1Engine
+from tessera.storage.d1.engine import D1Engine, D1LoopEngine
 from tessera.storage.port import Transaction
 from tessera.testing import World
 from tests.system.cloudflare.databases import Databases
@@ -225,3 +226,17 @@ def test_a_service_on_d1_reaps_less_often_by_default() -> None:
     assert from_environ(on_d1).reap_seconds == 30
     assert from_environ(on_d1 | {"TESSERA_REAP_SECONDS": "5"}).reap_seconds == 5
     assert from_environ({}).reap_seconds == 5
+
+
+def test_a_commit_before_the_first_poll_is_announced(urls: list[str], other: Tessera, monkeypatch) -> None:
+    """Otherwise, a request that starts waiting just after the service starts would miss the change."""
+    monkeypatch.setattr("tessera.storage.d1.engine.D1_CHANGE_POLL_SECONDS", 0.05)
+
+    async def scenario() -> None:
+        announced = asyncio.Event()
+        with closing(D1LoopEngine(urls[0], real_runtime(), asyncio.get_running_loop())) as engine:
+            other.define_queue("early")
+            engine.watch(lambda summary: announced.set() if summary.foreign else None)
+            await asyncio.wait_for(announced.wait(), 10)
+
+    asyncio.run(scenario())

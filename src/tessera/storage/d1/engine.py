@@ -152,6 +152,6 @@ def _poll_commits(database: Database, callback: Callable[[CommitSummary], None])
             found = database.ask([bind_values(statement.text, (f"{database.node}.",))]).rows[0]
         except TesseraError:
             continue
-        if found != last and last is not None:
+        if found != last:  # also on the first poll, which cannot tell what changed since the engine opened
             callback(CommitSummary(foreign=True))
         last = found
