@@ -83,7 +83,7 @@ def test_standalone_verifier_checks_an_export(
     (tmp_path / "rows").write_text("\n".join([rows[0], json.dumps(row), rows[2]]))
     assert run_verifier() == (
         1,
-        ["FAILED row 2: its running hash does not match its content and the previous row"],
+        ["FAILED row 2: its running hash is wrong, so the log was altered or corrupted"],
     )
 
 

@@ -241,10 +241,12 @@ def test_verify_reports_a_damaged_ledger(message: MessageCli) -> None:
     assert message("verify", "h.alice").stdout.startswith("ok   h.alice  1 message(s), since ")
     (message.catalog / "agents/h/alice/resources/sent/index.json").unlink()
     for args in (("verify",), ("verify", "h.alice")):
-        assert "BAD  h.alice  the sent-message ledger has files but no index" in message(*args, code=1).stdout
+        assert (
+            "BAD  h.alice  the index of the agent's sent messages is missing" in message(*args, code=1).stdout
+        )
     rejected = message("sent", "h.alice", code=1)
     assert (rejected.stdout, rejected.stderr[:22]) == ("", "error: ledger_damaged:")
-    assert "\nRestore only the damaged file from a backup." in rejected.stderr
+    assert "restore only that file from a backup" in rejected.stderr
 
 
 def test_abandon_needs_confirmation(message: MessageCli) -> None:
@@ -259,7 +261,7 @@ def test_abandon_needs_confirmation(message: MessageCli) -> None:
     assert "; 1 pending)" in message("sent", "h.alice").stdout
     assert message("abandon", "--as", "h.alice", "--yes").stdout.startswith("abandoned: message ")
     rejected = message("abandon", "--as", "h.alice", code=1)
-    assert rejected.stderr == "error: not_found: nothing to abandon: no message is in flight\n"
+    assert rejected.stderr == "error: not_found: nothing to abandon: the agent has no partly sent message\n"
 
 
 def test_the_default_catalog(message: MessageCli, tmp_path: Path) -> None:

@@ -55,7 +55,7 @@ def test_an_invalid_setting_prevents_startup(tmp_path: Path, name: str, value: s
 def test_an_invalid_setting_lists_the_valid_values(tmp_path: Path) -> None:
     """Errors list the valid choices or format and name the option as given. An HTTP store is rejected."""
     assert "TESSERA_LOG: Must be one of text, json" in startup_error(tmp_path, TESSERA_LOG="xml")
-    assert "TESSERA_REAP_SECONDS: not a duration: seconds, or units such as" in startup_error(
+    assert "TESSERA_REAP_SECONDS: not a duration: expected seconds, or units such as" in startup_error(
         tmp_path, TESSERA_REAP_SECONDS="soon"
     )
     for text in ("*", "https://a.example/", "https://A.example", "a.example", "https://a.example:"):

@@ -70,5 +70,5 @@ def test_message_is_sent_even_if_the_wake_fails(mail: Daemon) -> None:
     mail.register("file", {"path": str(mail.directory / "out.txt")}, name="another")
     sent = message(mail, "send", "dev4.reviewer", "-m", "two", "--wake")
     assert sent.returncode == 0
-    assert "no live endpoint is named dev4.reviewer" in sent.stderr
+    assert "one live agent session named dev4.reviewer, but found none" in sent.stderr
     assert message(mail, "ls", "dev4.reviewer", "--count").stdout == "2\n"

@@ -143,8 +143,8 @@ SYNONYMS: Final = {
 }  # fmt: skip
 # The next step for errors whose messages only describe the fault.
 ADVICE: Final = {
-    "ledger_damaged": "Restore only the damaged file from a backup. Restoring its whole directory would lose "
-    "newer messages.",
+    "ledger_damaged": "If a file is missing or damaged, restore only that file from a backup. Restoring its "
+    "whole directory would lose newer messages.",
 }
 REFERENCE: Final = """\
 All data is kept in the store, which is ./tessera.db unless you set --store or TESSERA_STORE. You can

@@ -203,7 +203,7 @@ def test_a_parked_task_is_answered_only_once(
     late = second.get(path).form(path)
     first.send(path, path, input="yes")
     text = second.post(path, {**late, "input": "no"}, status=409).text
-    assert "not parked: it was already resumed and needs no further answer" in text
+    assert "not waiting for an answer: it was already resumed" in text
     assert "it was already resumed" in second.get(path, status=409).text
     lease = service.claim(queue).json
     again = {"task_id": task_id, "fencing_token": lease["fencing_token"], "reason": "and now?"}

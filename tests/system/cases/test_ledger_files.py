@@ -131,7 +131,7 @@ def test_l05_deleted_or_rolled_back_head(mail: Mail, alice: AgentFiles, damage: 
     else:
         alice.index.write_bytes(old)
 
-    with pytest.raises(LedgerDamaged, match=r"but no index.json|ledger does not list message"):
+    with pytest.raises(LedgerDamaged, match=r"but no index.json|does not list message"):
         mail.sent(ALICE)
 
 

@@ -18,8 +18,8 @@ from tessera.surface import SURFACE
     [
         (b"12,", b"1e400", "number is too large for a double"),
         (b"12,", b"9" * 5_000, "integer exceeds 2^53 - 1: send it as a string"),
-        (b"[],", b"1", "more than 1048576 bytes of canonical JSON"),
-        (b'{"a":""},', b"1", "more than 1048576 bytes of canonical JSON"),
+        (b"[],", b"1", "more than the maximum size of 1048576 bytes when encoded as JSON"),
+        (b'{"a":""},', b"1", "more than the maximum size of 1048576 bytes when encoded as JSON"),
     ],
 )
 def test_a_large_document_is_rejected_faster_than_it_is_parsed(
