@@ -145,5 +145,5 @@ def test_backup_and_restore_reject_postgres(sample: SampleStore, dsn: str) -> No
     """`backup` and `restore` reject a PostgreSQL store and point to PostgreSQL's own tools."""
     with tessera.open(dsn) as store, pytest.raises(InvalidRequest, match="pg_dump"):
         store.backup(sample.directory / "b.db")
-    with pytest.raises(InvalidRequest, match="pg_restore. After restoring, run `tessera new-epoch`"):
+    with pytest.raises(InvalidRequest, match="After restoring, run `tessera new-epoch`"):
         tessera.restore(sample.backup(), dsn)

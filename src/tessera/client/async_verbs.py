@@ -43,8 +43,8 @@ class AsyncVerbs:
     async def define_queue(self, name: str, **settings: Unpack[QueueSettings]) -> models.QueueConfig:
         """Create a queue, or update the given settings of an existing one.
 
-        Omitted settings keep their current value, or get their default in a new queue. Changing
-        `lease_seconds` does not affect the maximum duration of existing leases. Requires admin permission.
+        Omitted settings keep their current value, or get their default in a new queue. Requires admin
+        permission.
 
         Args:
             name: The queue's name.
@@ -52,8 +52,8 @@ class AsyncVerbs:
                 heartbeat_seconds: How often workers must send a heartbeat, from 1 to 600. Default: 60.
                 miss_limit: The number of missed heartbeats after which a lease expires, from 1 to 10.
                     Default: 3.
-                lease_seconds: The maximum duration of a lease despite heartbeats, from 1 to 3,600. Default:
-                    600.
+                lease_seconds: How long a lease can last even if heartbeats keep arriving, from 1 to 3,600.
+                    Existing leases keep their old limit. Default: 600.
                 max_attempts: The number of failures after which a task is dead (dead-lettered), from 1 to 20.
                     Default: 3.
                 backoff_base_seconds: The longest delay before the first retry. This bound doubles after each
@@ -217,7 +217,7 @@ class AsyncVerbs:
     async def result(self, task_id: str, timeout: float | None = None) -> Any:
         """Wait until a task has ended, and return its output.
 
-        If the task was requeued, this waits for its latest successor.
+        Requeuing a task replaces it with a new task. In that case, this waits for the newest replacement.
 
         Args:
             task_id: The task's id.
@@ -364,16 +364,16 @@ class AsyncVerbs:
     async def requeue(self, task_id: str, *, downstream: bool = False, from_scratch: bool = False) -> str:
         """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
-        Logs a warning if a parent or dependent task has already continued or ended without this task's
-        result. Also logs one if the new task inherits a failed child or dependency. Requires admin
-        permission.
+        Requires admin permission. Logs a warning in these cases:
+
+        - A parent or dependent task has already continued or ended without this task's result.
+        - One of the task's children or dependencies has failed too.
 
         Args:
             task_id: The dead task's id.
-            downstream: Also requeue the parent and dependent tasks that died because this task gave no
-                result.
-            from_scratch: Restart from the beginning. The successor does not inherit the dead task's
-                checkpoint, its steps, its children, or the inputs that it was resumed with.
+            downstream: Also requeue the parent and dependent tasks that died because this task failed.
+            from_scratch: Discard all saved progress: the checkpoint, recorded steps, child tasks and the
+                inputs that the task was resumed with.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -535,7 +535,7 @@ class AsyncVerbs:
         wait_seconds: float = 0,
         handover: bool = False,
     ) -> models.Leases | models.Empty:
-        """Lease several ready tasks or, if there are none, return when to try again.
+        """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
         Args:
             queue: The queue to claim from. With several, each queue's `weight` setting decides its share.
@@ -579,8 +579,9 @@ class AsyncVerbs:
     ) -> models.Lease:
         """Extend a lease and optionally report progress.
 
-        Call this at least every `lease.heartbeat_seconds`. Unless you pass `renew`, the lease still ends at
-        its hard deadline, which is set by the queue's `lease_seconds`.
+        Call this at least every `lease.heartbeat_seconds`. A lease also has a hard deadline, the queue's
+        `lease_seconds` after the claim. Heartbeats cannot extend the lease past that deadline unless you pass
+        `renew`.
 
         Args:
             task_id: The leased task's id.
@@ -741,9 +742,9 @@ class AsyncVerbs:
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
-            children: 1 to 100 dicts, each with a `brief`. The keys `kind`, `queue`, `effect_class`,
-                `priority`, `uses` and `alone` default to the parent's. A child may also have a `task_id`, a
-                `title`, and `after`: the indexes of earlier children to wait for.
+            children: 1 to 100 dicts. Each needs a `brief`, the child's input. It may have a `task_id`, a
+                `title`, and `after`: the indexes of earlier children to wait for. The `enqueue` options
+                `kind`, `queue`, `effect_class`, `priority`, `uses` and `alone` default to the parent's.
 
         Returns:
             The children's ids, in the order given.
@@ -765,9 +766,9 @@ class AsyncVerbs:
     ) -> list[str]:
         """Split a leased task into as many as 10,000 child tasks and end the lease.
 
-        Unlike `split`, this does not limit the number of unfinished tasks under one root task. When the
-        parent is claimed again, `lease.children` holds at most 4 MiB of the children's outputs. Use
-        `child_results` to read them all.
+        Use this for jobs that are too large for the `split` method, which also caps the unfinished tasks in a
+        whole task tree. When the parent is claimed again, `lease.children` holds at most 4 MiB of the
+        children's outputs. Use `child_results` to read them all.
 
         Args:
             task_id: The leased task's id.
@@ -908,12 +909,12 @@ class AsyncVerbs:
         )
 
     async def reap(self) -> int:
-        """Expire overdue leases, time out waits for input, and queue due retries and scheduled tasks.
+        """Process expired leases, due retries, due schedules and timed-out waits for input.
 
         A running service does this automatically. Requires admin permission.
 
         Returns:
-            The number of expired leases, retries and timed-out parked tasks that were processed.
+            The number of leases, retries and waits that were processed.
         """
         return (await self._call("reap")).reaped
 
@@ -948,8 +949,8 @@ class AsyncVerbs:
     ) -> models.Job:
         """Record the status, usage or cost of an LLM call (a "job"). Omitted values are unchanged.
 
-        Each job belongs to one attempt at a task. Marking the job as cancelled fails that attempt, if it is
-        still running.
+        Each job belongs to one attempt at a task. If that attempt is still running, marking the job as
+        cancelled fails the attempt.
 
         Args:
             job_id: The id given to `register_job`.
@@ -1227,7 +1228,7 @@ class AsyncVerbs:
         continue and count towards the limit. Any earlier shared limit on `resource` is replaced. Requires
         admin permission for all queues.
 
-        Once a resource has a shared limit, `pause_starts` on that resource affects all queues.
+        Once a resource has a shared limit, pausing the resource (see `pause_starts`) affects all queues.
 
         Args:
             resource: The resource that tasks name in `uses`. A pattern such as "account:*" gives each
@@ -1264,7 +1265,7 @@ class AsyncVerbs:
     ) -> models.SharedLimits:
         """Get the concurrency and rate limits that apply across all queues.
 
-        Requires admin permission for all queues, unless `resource` is given.
+        Listing all limits requires admin permission for all queues. Looking up one `resource` does not.
 
         Args:
             resource: Look up only this resource name or pattern. Usage is then not reported.
@@ -1546,7 +1547,8 @@ class AsyncVerbs:
             first_number: The number of the first of these entries. Each attempt counts from 1.
             entries: Up to 100 entries. Each has a `text` of up to 64 KiB and a `kind`: "prompt", "message",
                 "thought", "tool", "command", "output", "exit", "permission" or "notice". It may also have a
-                `label`, an `exit_code`, and `omitted_bytes` (how much text you dropped before it).
+                `label` and an `exit_code`. If you skipped text between two entries, give its size as
+                `omitted_bytes` on the second.
 
         Returns:
             The `attempt`, and the `number` of its last entry.
@@ -1587,14 +1589,18 @@ class AsyncVerbs:
         If a step's key is already recorded, the new data is ignored. A step's tokens and cost are included in
         the store's cost reports.
 
+        A step has these optional fields:
+
+        - `output`: The result, as up to 256 KiB of JSON. It is stored verbatim.
+        - `blobs`: For a larger result, the hashes from `put_step_blob`, instead of `output`.
+        - `kind`: "step", "sleep" or "internal".
+        - `detail`: Up to 8 KiB of JSON metadata.
+        - `error`, `duration_seconds`, `model`, `input_tokens`, `output_tokens` and `cost_usd`.
+
         Args:
             task_id: The leased task's id.
             fencing_token: The lease's `fencing_token`.
-            steps: 1 to 100 steps. Each has a `key` that is unique within the task, and a `name`. Its result
-                is an `output` of up to 256 KiB of JSON, which is stored verbatim, or `blobs`: hashes from
-                `put_step_blob`. It may also have a `kind` ("step", "sleep" or "internal"), a `detail` of up
-                to 8 KiB of JSON, an `error`, `duration_seconds`, a `model`, `input_tokens`, `output_tokens`
-                and `cost_usd`.
+            steps: 1 to 100 steps. Each needs a `name`, and a `key` that is unique within the task.
 
         Returns:
             A response whose `existing` field lists the keys that were already recorded.
@@ -1626,9 +1632,10 @@ class AsyncVerbs:
         return await self._call("steps", task_id=task_id, after=after, limit=limit)
 
     async def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
-        """Upload one chunk of a step's output that is too large to pass to `record_steps` directly.
+        """Upload one chunk of a large step output.
 
-        The chunk is deleted after an hour, unless a recorded step refers to it.
+        Use this when an output is too large for `record_steps`. The chunk is deleted after an hour, unless a
+        recorded step refers to it.
 
         Args:
             task_id: The leased task's id.
@@ -1659,7 +1666,7 @@ class AsyncVerbs:
 
         Raises:
             NotFound: The task does not exist, or does not have the blob.
-            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
+            Forbidden: The caller uses a tenant's API key, and the task is not leased to that caller.
             Unavailable: The stored bytes are corrupt.
         """
         return _joined(await self._call_raw("step_blob", task_id=task_id, sha256=sha256))
@@ -1685,8 +1692,8 @@ class AsyncVerbs:
         Args:
             since: The start of the period (RFC 3339). Default: an hour before `until`.
             until: The end of the period (RFC 3339). Default: now. The period is widened to whole buckets.
-            bucket_seconds: The length of a bucket, in whole minutes. It must be whole hours if the period
-                starts over 26 hours ago, and a day if it starts over 35 days ago. Default: automatic.
+            bucket_seconds: The length of a bucket, as a multiple of 60. It must be a multiple of 3,600 if the
+                period starts over 26 hours ago, and 86,400 if it starts over 35 days ago. Default: automatic.
             by: Return a series for each "queue", "worker" or "model".
             queue: Only this queue.
             worker: Only this worker.
@@ -1745,7 +1752,8 @@ class AsyncVerbs:
                     (claiming one tenant's tasks with `claim_next` or `claim_task`). Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
-                approval: An approval from `issue_approval`. Required if `effect_classes` includes "public"
+                approval: The token that `issue_approval` returns. Required if `effect_classes` includes
+                    "public"
                     (side effects that are visible to the outside world).
 
         Returns:
@@ -1764,9 +1772,8 @@ class AsyncVerbs:
     async def issue_approval(self, **grant: Unpack[GrantFields]) -> models.Approval:
         """Approve the creation of one API key that permits "public" side effects, such as publishing.
 
-        Approving requires direct access to the store's file or database, so an admin key alone cannot create
-        such a key. The approval is valid for one hour, for a single use, and only for exactly these
-        permissions.
+        The approval is valid for one hour, for a single use, and only for exactly these permissions.
+        Approving requires direct access to the store's file or database. An admin key is not enough.
 
         Args:
             **grant: The permissions of the key, as they will be passed to `issue_key`.
@@ -1990,8 +1997,8 @@ class AsyncVerbs:
 
         Args:
             data: Bytes, or a file opened in binary mode.
-            for_object: For internal use by imports. Marks the blob as the content of a stored file, so that
-                the blob is deleted when no version of any file uses it.
+            for_object: Used internally when importing a store. Marks the blob as the content of an object
+                (a file in a bucket), so that it is deleted once no object refers to it.
 
         Returns:
             The SHA-256 in hex, which identifies the blob.
@@ -2278,8 +2285,8 @@ class AsyncVerbs:
             topic_id: The role's topic, which cannot be changed later. Defaults to a new topic in the
                 store's built-in log.
             lease_seconds: The duration of the role's leases. None uses the queue's setting.
-            accounts: The accounts that are trusted to post claims to the topic. Messages from other
-                accounts are ignored. If the list is empty, only the store's own account is trusted.
+            accounts: The log accounts whose claims count, such as "0.0.1234" on the Hedera public ledger.
+                If the list is empty, only the account that Tessera itself posts from counts.
 
         Returns:
             The role.
@@ -2348,14 +2355,15 @@ class AsyncVerbs:
     async def define_lite_task(
         self, spec: Mapping[str, Any] | None = None, /, **fields: Unpack[LiteTaskFields]
     ) -> str:
-        """Add a task to a workspace's queue. Requires admin permission.
+        """Add a task that a tenant's agents can claim with `claim_next` or `claim_task`.
 
-        `workspace_id`, `queue_id`, `title`, `brief` and `required_role_id` are required.
+        `workspace_id`, `queue_id`, `title`, `brief` and `required_role_id` are required. Requires admin
+        permission.
 
         Args:
             spec: The same fields as a dict. Keyword arguments take precedence.
             **fields: Any of the following.
-                workspace_id: The workspace's id.
+                workspace_id: The id of the workspace (tenant).
                 queue_id: The name of one of the workspace's queues.
                 title: A label for the task.
                 brief: A description of the work, as text.
@@ -2393,7 +2401,7 @@ class AsyncVerbs:
             queue_id: The queue's name.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The agent's roles to claim with (each task requires one). Defaults to all of them.
+            role_ids: Claim only tasks that require one of these roles. Defaults to all the agent's roles.
             lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
                 setting if the role has none.
 
@@ -2427,7 +2435,7 @@ class AsyncVerbs:
             task_id: The task's id.
             agent_id: The claiming agent's id.
             idempotency_key: A unique key for this attempt. Repeating it returns the same response.
-            role_ids: The agent's roles to claim with (each task requires one). Defaults to all of them.
+            role_ids: Claim the task only if it requires one of these roles. Defaults to the agent's roles.
             lease_seconds: The duration of the lease. Defaults to the role's setting, or to the queue's
                 setting if the role has none.
 
@@ -2493,12 +2501,11 @@ class AsyncVerbs:
     ) -> models.Claims:
         """List one page of the claims made with `claim_next` or `claim_task`, oldest first.
 
-        Agents compete for a task by posting claims to an ordered log (a topic), which decides the winner.
         Both winning and losing claims are listed.
 
         Args:
-            workspace_id: Only claims in this workspace.
-            topic_id: Only claims posted to this topic (ordered log).
+            workspace_id: Only claims in this workspace (tenant).
+            topic_id: Only claims posted to this topic (the ordered log that decides who wins).
             state: Only claims in this state: "reserved" (undecided), "claimed" (won), "missed" (lost) or
                 "void" (abandoned).
             limit: The maximum number of items per page, up to 1,000.
@@ -2524,10 +2531,7 @@ class AsyncVerbs:
     async def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of a role's claim log (its "topic").
-
-        A role is a group of agents that compete for the same tasks by posting claims to this log. Messages
-        have the same format as in the API of Hedera, a public ledger.
+        """Read one page of the ordered log ("topic") to which the agents with a role post their claims.
 
         Args:
             role_id: The role's id.
@@ -2536,7 +2540,8 @@ class AsyncVerbs:
             limit: The maximum number of messages, up to 1,000.
 
         Returns:
-            The `messages`, and the `next` cursor to pass as `after`.
+            The `messages`, in the format of the Hedera ledger's API, and the `next` cursor to pass as
+            `after`.
 
         Raises:
             NotFound: The role does not exist.
@@ -2546,7 +2551,9 @@ class AsyncVerbs:
         )
 
     async def workspace_secret(self, workspace_id: str) -> str:
-        """Get the secret that a workspace (tenant) uses to hash ids before its claims are published.
+        """Get the secret key with which a workspace (tenant) hides its ids in the claim log.
+
+        The log of task claims can be public, so task and agent ids appear there only as keyed hashes.
 
         Args:
             workspace_id: The workspace's id.
@@ -2569,7 +2576,8 @@ class AsyncVerbs:
 
         Returns:
             How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
-            abandoned (`void`). `verified` counts the claims whose pending proof of winning was confirmed.
+            abandoned (`void`). This call also checks stored claims against the log that decided them, and
+            `verified` counts the claims that it confirmed.
         """
         return await self._call("recover_claims")
 
@@ -2600,13 +2608,13 @@ class AsyncVerbs:
 
         Args:
             ref: The `ref` of a search result: "RECORD_STORE/KEY" for a record, or "BUCKET/KEY" for a file.
-            home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
+            home: Where to look if `ref` is ambiguous: "store" (record stores) or "bucket" (files).
 
         Returns:
             The title, size, content type and latest versions, without the text.
 
         Raises:
-            NotFound: The record or object does not exist.
+            NotFound: The record or file does not exist.
         """
         return await self._call("noun", home=home, **_split_ref(ref))
 
@@ -2619,21 +2627,21 @@ class AsyncVerbs:
         version: int | None = None,
         home: str | None = None,
     ) -> models.NounText:
-        """Read a byte range of the text of a "noun": a stored JSON record or file.
+        """Read a byte range of the text of a stored JSON record or file.
 
         Args:
             ref: The `ref` of a search result: "STORE/KEY" or "BUCKET/KEY".
             first: The byte offset to start at.
             length: The maximum number of bytes, up to 65,536.
             version: The version to read. Defaults to the latest.
-            home: "store" for a record or "bucket" for a file. Needed only if `ref` could be either.
+            home: Where to look if `ref` is ambiguous: "store" (record stores) or "bucket" (files).
 
         Returns:
             The `text`, and the `next` offset to pass as `first`, which is None at the end.
 
         Raises:
-            NotFound: The record, object or version does not exist.
-            InvalidRequest: The object is not text. Use `get_object` to read its bytes.
+            NotFound: The record, file or version does not exist.
+            InvalidRequest: The file is not text. Use `get_object` to read its bytes.
         """
         return await self._call(
             "read_noun", first=first, length=length, version=version, home=home, **_split_ref(ref)
@@ -2754,7 +2762,7 @@ class AsyncVerbs:
 
         Args:
             task_ids: The tasks' ids.
-            change_id: The id that an earlier call returned. If given, `undo_change` reverts both calls.
+            change_id: Add these requeues to an earlier call's change, so that they can be undone together.
             downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
@@ -2922,19 +2930,18 @@ class AsyncVerbs:
     async def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        - A requeue is undone by cancelling the new tasks, except those that a worker has already claimed.
-        - A cancellation is undone by requeuing the tasks.
-        - Dismissed tasks return to the list of failed tasks, and edited tasks get their old values back.
+        The undo is not atomic. The response lists the affected tasks in the field shown:
 
-        The undo uses several transactions.
+        - Undoing a requeue cancels the new tasks, unless a worker has already claimed them (`cancelled`).
+        - Undoing a cancellation requeues the tasks (`requeued`).
+        - Undoing `dismiss_tasks` puts the tasks back on the list of failed tasks (`recalled`).
+        - Undoing an edit restores the old values (`restored`).
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The tasks that the undo `cancelled` or `requeued`. `recalled` lists the tasks that are no longer
-            dismissed, and `restored` lists those whose edits were reverted. `passed_over` gives the reason
-            for each skipped task.
+            The affected tasks. `passed_over` gives the reason for each skipped task.
         """
         done = await self.change(change_id)
         cancellation = await self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)
@@ -3028,9 +3035,9 @@ class AsyncVerbs:
         """Get the retention settings. Requires admin permission.
 
         Returns:
-            The retention periods, each with the number of items removed so far. Those for transcripts are
-            in `transcript_terms`, and all others are in `terms`. The response also has a signed Merkle root
-            hash, which can prove a task's result after the task has been deleted.
+            Two lists of retention periods: `transcript_terms` for transcripts and `terms` for all other data.
+            Each period shows how many items it has removed. The response also has a signed Merkle root hash,
+            which can prove a task's result after the task has been deleted.
         """
         return await self._call("retention")
 
@@ -3043,8 +3050,8 @@ class AsyncVerbs:
             what: The type of data. For a queue: "tasks", "outputs", "transcripts" or "events". For a feed:
                 "items". For a record store: "records". For a bucket: "objects". Only superseded
                 versions of records and objects are removed.
-            name: The name of the queue, feed, record store or bucket. "*" means all of them that have no
-                retention period of their own.
+            name: The name of the queue, feed, record store or bucket. "*" previews the default period, which
+                applies wherever no specific period is set.
             days: The retention period to preview.
 
         Returns:
@@ -3143,8 +3150,8 @@ class AsyncVerbs:
             finish: Complete the import. After the last batch, call with `finish=True` and no entries. Repeat
                 that call while the response's `left` field is True, which means that work remains.
             queues: The queues that `finish` applies to. Defaults to all.
-            conflicts: The `conflicts` from earlier responses. Each names something, such as a task, that
-                already exists here with different data. Further entries about it are skipped.
+            conflicts: The `conflicts` from earlier responses. They name the tasks and other items that
+                already exist here with different data. Entries for those items are skipped.
 
         Returns:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
