@@ -43,7 +43,10 @@ class Directory(NamedTuple):
     placeholders: Mapping[str, str] = {}  # files to create, unless one of the user's is linked in their place
 
     def path(self, environ: Mapping[str, str]) -> Path:
-        """Return the real path of the user's directory, such as `~/.claude`, in the environment `environ`."""
+        """Return where this directory is outside a sandbox, such as `~/.claude`.
+
+        A variable in `environ` can override the default location.
+        """
         if override := environ.get(self.variable):
             return Path(override) / self.subdirectory
         return Path(environ.get("HOME") or Path.home()) / self.default

@@ -48,7 +48,7 @@ class NounScent(Answer, frozen=True):
 
 
 class Nouns(Answer, frozen=True):
-    """The results of a search of stored JSON records and files, best match first."""
+    """The stored records and files ("nouns") that match a search, best match first."""
 
     nouns: list[NounScent]
 
@@ -76,7 +76,10 @@ class NounVersion(Answer, frozen=True):
 
 
 class Noun(Answer, frozen=True):
-    """The metadata of a stored JSON record or file, and its recent versions, newest first."""
+    """The metadata and recent versions of a stored record or file (a "noun").
+
+    `versions` is ordered newest first.
+    """
 
     ref: str
     store: str | None

@@ -154,7 +154,7 @@ def _of_markdown(text: str, key: str) -> ExtractedText:
 
 
 def _lines_of(value: Any) -> Iterator[str]:
-    """Yield a `name: value` line for each scalar in a JSON value, without recursion."""
+    """Yield a `name: value` line for each scalar in a JSON value, however deeply it is nested."""
     stack: list[tuple[str, Any]] = [("", value)]
     while stack:
         name, node = stack.pop()

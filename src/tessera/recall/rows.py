@@ -23,7 +23,7 @@ class NounRow(Row, frozen=True):
 
 
 class FoundNoun(NounRow, frozen=True):
-    """A search index entry that matches a query. A higher `rank` is a better match."""
+    """A stored record or file (a "noun") that matches a search. A higher `rank` is a better match."""
 
     rank: float
 

@@ -254,10 +254,9 @@ def _match(tx: Transaction, key: str, score: float) -> ReflexMatch | None:
 
 
 def _warning(tx: Transaction, key: str, score: float) -> DeadEnd | None:
-    """Return the kind and last error of the dead task with id `key`, as a search result.
+    """Return a warning about the permanently failed task with id `key`, to show in search results.
 
-    Return None if the record of the failure is missing or damaged, or if the task was requeued and has
-    succeeded.
+    Return None if the task has since succeeded on a retry, or if its failure record is missing or damaged.
     """
     value = _value(tx, TOMBSTONES, key)
     if value is None or tx.one("succeeded_since", task_id=key).value:

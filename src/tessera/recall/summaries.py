@@ -15,7 +15,7 @@ _BEFORE_CHARS = 60  # context shown before a match in a long line
 
 
 class Scent(Struct, frozen=True):
-    """The preview text of a search result. `tokens` estimates the size of its title plus `summary`."""
+    """The preview of a search result. `tokens` estimates the size of the result's title and summary."""
 
     summary: str
     tokens: int
@@ -72,9 +72,9 @@ def _best_line(lines: Sequence[str], terms: Sequence[Phrase]) -> tuple[int, int]
 
 
 def _share(text: str, in_one_line: int, terms: Sequence[Phrase]) -> float:
-    """Return the fraction of the search `terms` that occur in `text`, counting at least one.
+    """Return the fraction of the search `terms` that occur in `text`, which must be a search hit.
 
-    `in_one_line` is the number of terms already known to occur. It saves a scan if all of them do.
+    `in_one_line` is how many of the terms the caller has already found in a single line.
     """
     if in_one_line < len(terms):
         normalized = folded(text)

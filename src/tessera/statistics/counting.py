@@ -72,7 +72,7 @@ class Counting:
         self.stored: set[str] = set()
 
     def add_events(self, events: Iterable[CountedEvent]) -> None:
-        """Count consecutive events, oldest first."""
+        """Add task events to the counters in `self.tallies`. Pass them oldest first, with no gaps."""
         marks, minutes_from = self.marks, self._minutes_from_us
         sources: defaultdict[tuple[int, int, str | None], tuple[Tally, list[int], list[int]]]
         sources = defaultdict(lambda: (Tally(), [], []))

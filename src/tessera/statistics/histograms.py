@@ -26,7 +26,7 @@ _bin_of: Final = partial(bisect_right, _BOUNDS_US)
 
 
 def of_durations(durations_us: Iterable[int]) -> str:
-    """Build a histogram from durations in microseconds, encoded as `bin,count,bin,count,`."""
+    """Return a histogram of durations in microseconds, encoded as text for storage."""
     counts: dict[int, int] = {}
     for index in map(_bin_of, durations_us):
         counts[index] = counts.get(index, 0) + 1

@@ -18,7 +18,7 @@ Source = tuple[int, int, str, str]  # the start of a minute in seconds, a queue,
 
 
 class Key(NamedTuple):
-    """The primary key of a `statistics` row. `worker` and `model` are empty in a whole queue's row."""
+    """The primary key of a `statistics` row. Queue-wide totals have an empty `worker` and `model`."""
 
     span: int
     detail: int
@@ -71,7 +71,7 @@ class Tally(Struct, gc=False):
     def without(self, part: Tally) -> Tally:
         """Return these totals minus `part`.
 
-        The result's `expired`, `jobs`, `unpriced`, `names` and `seen_at` are not computed, and are zero.
+        Some counters are left at 0 in the result: `expired`, `jobs`, `unpriced`, `names` and `seen_at`.
         """
         return Tally(
             done=max(0, self.done - part.done),

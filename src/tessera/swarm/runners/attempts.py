@@ -186,10 +186,11 @@ class Attempts:
     def _interrupted_work(
         self, context: Context, previous: Checkpoint | None, last: TaskView, earlier: Mapping[str, str]
     ) -> Work | None:
-        """Return the branch and commit of an interrupted attempt, so that the new attempt can continue it.
+        """Return the branch and commit that the last attempt left, if the new attempt should resume them.
 
-        A worker shutdown is one such interruption. Return None if the last attempt failed. `earlier` maps the
-        branches of the task's earlier attempts to their commits.
+        An attempt that was interrupted, for example by a worker shutdown, can be resumed. An attempt that
+        failed cannot, so the result is None. `earlier` maps the branches of the task's earlier attempts to
+        their commits.
         """
         is_complete = previous is not None and previous.answer is not None
         if not (self.continues_work or is_complete) or not earlier:
@@ -228,10 +229,9 @@ def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> Task
 
 
 def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
-    """Return the previous attempt's commit if it was rejected, for example by a git hook.
+    """Return the commit that a git hook or the file size limit rejected, for the agent to fix.
 
-    The agent gets one chance to fix the commit. Return None if that fix has failed too, or if nothing was
-    rejected.
+    Return None if no commit was rejected, or if the agent has already used its one attempt at a fix.
     """
     if previous is None or previous.rejected is None:
         return None

@@ -51,8 +51,7 @@ class Checkpoint(Struct):
     def take_answers(self, lease: Lease) -> list[str]:
         """Return people's new answers to the task's questions, as sentences for the agent's next prompt.
 
-        The answers are marked as delivered, so the next call does not repeat them. This does not grant any
-        permissions.
+        The answers are marked as delivered, so the next call does not repeat them.
         """
         sentences = []
         for given in lease.inputs:

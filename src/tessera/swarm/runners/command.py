@@ -89,7 +89,7 @@ class ShellCommandHandler(TaskHandler):
         return cast("str", answer)
 
     def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:
-        """Return the agent's command line, and the sandbox access needed for the files named in it."""
+        """Return the agent's command line, and the sandbox access needed to read its program files."""
         if not self._settings.spec.argv:
             line, access = named_programs.locate_in_shell(self._block.runs, self._workspaces, worktree)
             return ("/bin/sh", "-c", line), access

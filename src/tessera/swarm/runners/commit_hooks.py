@@ -38,9 +38,9 @@ class Rejected(Failed):
 
 
 class CommitHooks:
-    """Runs the repository's commit hooks on one attempt's finished work.
+    """Runs the repository's `pre-commit` and `commit-msg` hooks on one attempt's finished work.
 
-    The caller must first commit all changes in the worktree.
+    All of the work must already be committed. The hooks see those commits as a single staged change.
     """
 
     def __init__(
@@ -103,7 +103,7 @@ class CommitHooks:
         return git.text("write-tree") != before
 
     def _fails_without_change(self, failure: CommandResult) -> bool:
-        """Rerun `pre-commit` without the task's changes. Return True if the result equals `failure`."""
+        """Return True if `pre-commit` fails in the same way when it is rerun without the task's changes."""
         git = self._worktree.git
         tree = git.text("write-tree")
         git.run("read-tree", "--reset", "-u", self._place.base)
@@ -127,7 +127,7 @@ class CommitHooks:
 
 
 def _installed_hooks(repository: Repository, worktree: Worktree) -> Path | None:
-    """Return the agent's git hooks directory (`core.hooksPath`), or None unless it is in `worktree`."""
+    """Return the agent's git hooks directory (`core.hooksPath`) if it is inside `worktree`, else None."""
     name = dict(repository.clone.user_settings).get("core.hookspath", "")
     config = untrusted_files.read(worktree.agent.path, "config", ref_files.TEXT_BYTES_MAX) or b""
     if b"hookspath" in config.lower():

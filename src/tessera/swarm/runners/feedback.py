@@ -1,7 +1,7 @@
 """Send review comments to the same agent conversation that wrote the reviewed code.
 
-An agent program stores its conversations by working directory. The comments are therefore addressed in a
-worktree at the same path as the original one.
+Agent programs look up conversations by working directory. To resume the conversation, the agent needs a
+worktree at the same path as the one in which it wrote the code.
 """
 
 from __future__ import annotations

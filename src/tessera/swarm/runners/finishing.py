@@ -94,8 +94,8 @@ def _return_to_branch(
     own = git.resolve(ref) or place.base
     if not git.is_ancestor(own, "HEAD"):
         raise Failed(
-            f"the agent switched away from the task's branch {place.branch}, so its result lacks some of"
-            " that branch's commits. When you retry the task, tell the agent not to switch branches"
+            f"the agent switched away from the task's branch {place.branch} and left some commits"
+            " behind. When you retry the task, tell the agent not to switch branches"
         )
     users = repository.checkout.git.resolve(HEADS + other) if other else None
     is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]

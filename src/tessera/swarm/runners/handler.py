@@ -44,7 +44,7 @@ PROGRESS_CHARS_MAX: Final = 200
 
 
 class ProgramError(Exception):
-    """The agent program failed. The message is the program's own, and may describe a usage limit."""
+    """The agent program failed. Carries the error message that it reported, such as a usage limit."""
 
     def __init__(self, message: str, limit: LimitSignal | None = None) -> None:
         super().__init__(message)

@@ -1,4 +1,7 @@
-"""Find the executable and script of an agent's command, in its worktree or in the user's checkout."""
+"""Locate the files that an agent's command runs, such as `agent.py` in `python agent.py`.
+
+They may be in the agent's worktree or in the user's checkout.
+"""
 
 from __future__ import annotations
 
@@ -81,8 +84,8 @@ def _programs_in(argv: Sequence[str]) -> list[int]:
 def _is_managed(path: Path, workspaces: Workspaces) -> bool:
     """Return True if `path` is in Tessera's state directory or in a directory that agents can write to.
 
-    An agent could replace such a file with a link to a private directory. Do not grant the sandbox access
-    based on where the file points.
+    An agent could replace the file at `path` with a link to a private directory. If the result is True, the
+    caller must not make the link's destination readable in the sandbox.
     """
     settings, root = workspaces.sandbox_settings, workspaces.repository.root
     writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]

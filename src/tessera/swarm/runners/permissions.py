@@ -191,12 +191,12 @@ def _matches_url(url: str, pattern: str) -> bool:
 
 
 def _escaped(text: str) -> str:
-    """Return `text` in shell `$'...'` quoting if it has line breaks or control characters.
+    """Quote `text` as a shell `$'...'` string if it has line breaks or control characters.
 
-    A line break is written as `\\n` followed by a real line break, so it stays visible even if the lines are
-    later joined.
+    This makes those characters visible to the person who reads a permission request.
     """
     if text.isprintable() and not text.startswith("$'"):
         return text
     lines = (visible(line.replace("\\", "\\\\")) for line in text.split("\n"))
+    # Write `\n` as well as a real line break, in case the text is later displayed on one line.
     return "$'" + "\\n\n  ".join(lines) + "'"

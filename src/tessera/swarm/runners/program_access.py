@@ -54,7 +54,7 @@ def program_access(
         name: The name of the program's executable.
         model: The `model` setting, which can select a provider.
         executables: Other executables that the program needs, such as Node.js.
-        conversation: The name of the worktree whose saved conversations to use. Default: `worktree`.
+        conversation: To resume a conversation from another worktree, the name of that worktree.
 
     Raises:
         OSError: The state directory cannot be written.

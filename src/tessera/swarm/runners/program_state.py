@@ -55,7 +55,7 @@ def seed(root: Path, program: AgentProgram, environ: Mapping[str, str], worktree
 
 
 def remove_expired(repository: Repository, now_us: int) -> None:
-    """Delete agent programs' private directories that have no worktree and were unused for 30 days."""
+    """Delete the agent settings and conversations of removed worktrees, after 30 days without use."""
     in_use = {name_of(worktree.name) for worktree in repository.worktrees.all()}
     for path in repository.clone.state.glob(f"{_CONVERSATIONS}/*"):
         with suppress(OSError):  # another worker has deleted it

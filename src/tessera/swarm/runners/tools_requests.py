@@ -1,4 +1,4 @@
-"""Handle an agent's JSON-RPC requests, such as MCP tool calls and checks of files before a commit."""
+"""Handle an agent's JSON-RPC requests, such as MCP tool calls and pre-commit file checks."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ class ToolRequests:
             return commit_check.refusal(context.store, lease.queue, lease.task_id, files)
         except TesseraError as error:
             raise Fault(
-                INTERNAL_ERROR, f"the query for files that tasks have locked failed ({error.code})"
+                INTERNAL_ERROR, f"could not check whether another task has locked these files ({error.code})"
             ) from error
 
 

@@ -79,8 +79,8 @@ def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) ->
     held_tools.check(operation, request)
     if blockers.is_reserved(held_tools.question_in(operation, request)[0]):
         raise Forbidden(
-            "the question ends with a phrase that is reserved for Tessera's own messages",
-            next="Reword the end of the question.",
+            "the question's last two sentences copy a message that only Tessera may send",
+            next="Reword the last sentence and ask again.",
         )
     filled, allowed = _OPERATIONS[operation]
     fields = {name: getattr(lease, name) for name in filled}

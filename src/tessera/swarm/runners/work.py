@@ -43,7 +43,7 @@ class Work(Struct, frozen=True, omit_defaults=True):
 
 
 class Cause(StrEnum):
-    """Who asked an agent to change its branch before it can be merged. Each has its own retry limit."""
+    """The source of a request to change an agent's branch. Each source has its own retry limit."""
 
     MERGE_QUEUE = "merge-queue"
     PERSON = "person"
@@ -136,7 +136,7 @@ def output_for(git: Git, work: Work, answer: str) -> dict[str, Any]:
 
 
 def shortened_answer(answer: str) -> str:
-    """Shorten an agent's answer so that it fits in an output. Keep the end, where the conclusion is."""
+    """Truncate an agent's answer to `ANSWER_BYTES_MAX`. Keep the end, where the conclusion is."""
     end = fitted(answer[::-1], ANSWER_BYTES_MAX)[::-1]
     return answer if len(end) == len(answer) else f"[the beginning was truncated]\n{end}"
 

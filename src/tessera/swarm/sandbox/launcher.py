@@ -81,13 +81,10 @@ class SandboxLauncher(Launcher):
         return variables.inherited(env, requested) | {"HOME": str(self.home)}
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
-        """Return the processes in `identities`, minus the sandbox's own helpers.
+        """Return the background processes that a command left running, without the sandbox's helpers.
 
-        `identities` lists what a command left running, as `PID:START` strings (process id and start time). If
-        only helpers remain, wait briefly for them to exit.
-
-        As a side effect, Tessera's git commands use a private copy of the worktree until all of these
-        processes have exited.
+        `identities` lists all leftover processes as `PID:START` (process id and start time). This method also
+        registers them with `Mirror.use_during`, so that they cannot tamper with Tessera's git commands.
         """
         everyone = list(identities)
         # A running process could tamper with the worktree. Track the helpers too: they live as long as

@@ -61,10 +61,10 @@ class Namespace:
 
 
 def _receive_descriptors(prefix: Sequence[str], families: Sequence[int]) -> list[int]:
-    """Create sockets inside a network namespace, which the command `prefix` creates or joins.
+    """Create sockets inside a network namespace, and return their file descriptors.
 
-    Return file descriptors in this order: the user namespace, the network namespace, and one socket for each
-    of `families`.
+    `prefix` is the start of a command line that creates or enters the namespace. The result lists the user
+    namespace, then the network namespace, then one socket for each of `families`.
     """
     argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d}" for each in families)]
     ours, theirs = socket.socketpair()

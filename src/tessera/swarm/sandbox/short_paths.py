@@ -26,10 +26,7 @@ class ShortPaths:
         self._lock = threading.Lock()
 
     def holder(self, policy: Policy) -> Path:
-        """Return the directory that holds the symbolic link through which a sandbox's `TMPDIR` is reached.
-
-        Each worktree has its own directory, which is created on first use.
-        """
+        """Return the directory that contains a worktree's short `TMPDIR` alias. Create it on first use."""
         with self._lock:
             if (holder := self._holders.get(policy.directory)) is None:
                 sweep(PREFIX)
@@ -43,7 +40,7 @@ class ShortPaths:
         return self.holder(policy) / "private" / policy.temporary.name
 
     def release(self, directory: Path) -> None:
-        """Delete the symbolic link to the temporary directory of the worktree at `directory`."""
+        """Delete a worktree's short `TMPDIR` alias. `directory` is the worktree's path."""
         with self._lock:
             if holder := self._holders.pop(directory, None):
                 holder.remove()

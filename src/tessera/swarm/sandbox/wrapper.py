@@ -77,7 +77,7 @@ class Wrapper(Backend):
         return Command([*_OUTSIDE, *wrapper, "/usr/bin/env", *unset, *_INSIDE, *argv], outer)
 
     def describe(self) -> list[str]:
-        """Return a one-item list with a notice for the user: isolation is up to their `wrapper` command."""
+        """Return a notice that Tessera leaves isolation to the configured wrapper, such as `docker`."""
         program = self.settings.wrapper[0]
         return [
             f"Tessera only filters the environment. Files, processes and the network are up to {program}."

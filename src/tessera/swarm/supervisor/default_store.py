@@ -31,11 +31,11 @@ def find(checkout: Checkout, location: str) -> str:
 
 
 def link_if_default(checkout: Checkout, location: str, say: Callable[[str], object]) -> str:
-    """Create or restore `tessera.db` as a symbolic link to the default store in the git directory.
+    """If `location` is the default store, make sure that `tessera.db` is a symbolic link to it.
 
-    `location` is the path or URL of the store in use. If that is the default store, return its real path,
-    which still works after `git clean`. Any other store is left alone, including a `tessera.db` that is a
-    regular file, and `location` is returned.
+    Return the location to open. For the default store, that is the real file in the git directory, because
+    `git clean` may delete the link. For any other store, including a regular file named `tessera.db`, it is
+    `location` unchanged.
     """
     link, file = checkout.root / NAME, checkout.git_dir / "tessera" / NAME
     if "://" in location or Path(location).parent.resolve() / Path(location).name not in (link, file):

@@ -89,8 +89,8 @@ class Drain:
     def _only_blocked(self) -> set[str]:
         """Return the ids of the blocked tasks, or an empty set if other tasks can still make progress.
 
-        "Blocked" means held up by a problem such as a failing setup command. A task that waits for a person's
-        answer can still make progress.
+        "Blocked" means held up by a problem such as a failing setup command. The result is also empty while
+        an ordinary question is waiting for a person's answer.
         """
         blocked = {
             question.task_id
@@ -126,7 +126,7 @@ class Drain:
         )
 
     def _waits_for_other_queues(self) -> bool:
-        """Return True if a task waits for an unfinished task that this swarm does not work on."""
+        """Return True if any of this swarm's tasks is waiting for unfinished work in an outside queue."""
         waiting: set[str] = set()
         awaited: set[str] = set()
         for queue in self._queues:

@@ -127,8 +127,8 @@ def is_own(worker: str, root: Path) -> bool:
 def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
     """Return the other `[[agents]]` sections whose interrupted tasks the worker for `block` may resume.
 
-    These are the sections that share a queue with `block`. Interactive agents and plain commands are left
-    out, and get an empty result themselves.
+    These are the sections that share a queue with `block`. Interactive agents and plain commands neither take
+    over tasks nor hand them over.
     """
     if block.live or block.program is None:
         return ()

@@ -26,8 +26,8 @@ _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     """Return the status of the tasks in `queue`, each with its open pull request, if any.
 
-    Some tasks come from an issue tracker. If the issue was closed or unassigned from the swarm, a failed or
-    cancelled task is reported as `CANCELLED`, or as `REPLACED` if the issue has a newer task.
+    A failed or cancelled task whose issue no longer needs work is reported as `CANCELLED`. If that issue has
+    a newer task, the old task is reported as `REPLACED` instead.
     """
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, map(_issue_and_generation, tasks))))

@@ -35,7 +35,10 @@ class UserTask:
 
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
-    """Return the user's tasks in a queue, oldest first."""
+    """Return the status of each task in `queue`, oldest first.
+
+    Retries and merge tasks are folded into the entry of the original task.
+    """
     queues = (queue, landings := landing_tasks.queue_for(queue))
     chains = _snapshot(store, queue, landings).chains([queue])
     problems = {

@@ -158,7 +158,10 @@ class RunningSwarm:
         return [Part(name, (*TESSERA, *args), env, self._runtime) for name, args in services.items()]
 
     def _supervise(self, *, finish: bool, drain: bool) -> bool:
-        """Clean up after exited processes and start any that are due. Return True if it is time to stop."""
+        """Run one pass of the supervisor loop. Return True if `tessera up` should stop.
+
+        A pass cleans up after crashed or finished child processes, and starts or restarts children as needed.
+        """
         if finish and not self._is_finishing:
             self._is_finishing = True
             for part in self._agents:

@@ -1,4 +1,4 @@
-"""Find the secrets to redact from transcripts, in variables, `.env` files and agents' login files."""
+"""Collect secrets from environment variables, `.env` files and login files, to redact transcripts."""
 
 from __future__ import annotations
 

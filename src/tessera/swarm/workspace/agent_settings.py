@@ -113,8 +113,8 @@ def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any
 def _instructions(root: Path, state: Path, tracked: set[str]) -> Iterator[bytes]:
     """Yield the text of each `CLAUDE.md` that applies in the user's checkout but not in a worktree.
 
-    Those in the parent directories of the checkout `root` come first, from the top down. One in `root` itself
-    is included only if git does not track it.
+    `root` is the checkout. The files in its parent directories come first, outermost first. The checkout's
+    own `CLAUDE.md` is included only if it is untracked.
     """
     for directory in (*reversed(root.parents), root):
         if state.is_relative_to(directory) or directory == Path.home():

@@ -31,7 +31,7 @@ _SIGNALS: Final = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)  # repeated f
 
 
 def owner() -> str:
-    """Return this process's identity, `PID:START`. The start time keeps it unique if the id is reused."""
+    """Return a unique id for this process: its PID and start time, as `PID:START`."""
     return identity_of(os.getpid())
 
 
@@ -121,7 +121,7 @@ def identity_of(pid: int) -> str:
 
 
 def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
-    """Return the processes that were started in a worktree and for which `matches(environ)` is True.
+    """Return the processes started in any worktree whose environment variables satisfy `matches`.
 
     Each is returned as a `PID:START` string (process id and start time).
     """

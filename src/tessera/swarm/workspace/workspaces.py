@@ -39,7 +39,7 @@ class SetupFailed(Exception):
 
 
 class _Preparation(msgspec.Struct, frozen=True):
-    """The saved state of a worktree's setup. It shows whether setup is still valid and needs a teardown."""
+    """A saved record of how a worktree was set up, used later to reuse the setup or tear it down."""
 
     owner: str  # the identity of the process that ran setup
     env: dict[str, str]

@@ -30,10 +30,7 @@ class Approvals:
     """
 
     def __init__(self, store: Tessera, worker: str, say: Callable[[str], object], runtime: Runtime) -> None:
-        """Create the `agent-limits` queue if it is missing. Requests for approval are posted there.
-
-        A permission error is ignored.
-        """
+        """Create the `agent-limits` queue, unless it exists or the API key is not allowed to."""
         self.worker = worker
         self._store = store
         self._say = say
@@ -88,10 +85,9 @@ class Approvals:
         self._store.enqueue(queue=QUEUE, kind=_KIND, brief=brief, task_id=task_id, title=title, **expiry)
 
     def _process_queue(self) -> None:
-        """Post the new approval questions, and clean up the answered ones.
+        """Process the tasks in the `agent-limits` queue, which each carry one question for a person.
 
-        Each question has a placeholder task in the `agent-limits` queue. This method makes new placeholders
-        wait for an answer, and completes the answered ones.
+        If a task's question has been answered, complete the task. Otherwise, ask the question.
         """
         while lease := self._store.claim(QUEUE, self.worker, [_KIND]):
             if lease.inputs:

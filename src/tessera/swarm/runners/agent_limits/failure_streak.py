@@ -23,7 +23,7 @@ ERROR_CHARS_SHOWN: Final = 300
 
 
 class FailureStreak:
-    """Tracks the tasks that have failed in a row with the same error, to slow or stop their worker."""
+    """Slows down and then stops a worker when task after task fails with the same error."""
 
     def __init__(self, approvals: Approvals, runtime: Runtime) -> None:
         self._approvals = approvals

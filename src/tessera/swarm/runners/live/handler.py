@@ -126,7 +126,7 @@ class LiveHandler(TaskHandler):
         return not action
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
-        """Run a task in the live session. While it runs, the agent's Tessera tools use `lease`."""
+        """Run the leased task on the interactive agent, and let the agent's MCP tools act on that task."""
         with self._session.tools.serving(context):
             return await super().__call__(lease, context)
 

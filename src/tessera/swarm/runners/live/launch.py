@@ -1,4 +1,4 @@
-"""The command line that starts each agent program as a live session."""
+"""Build the command line that starts an agent program, such as Claude Code, interactively in tmux."""
 
 from __future__ import annotations
 
@@ -128,9 +128,10 @@ def _codex_in_sandbox(worktree: Path, mode: str | None) -> list[str]:
 
 
 def fork_options(program: str, worktree: Path) -> list[str]:
-    """Return the extra options that `program` needs to open a copied conversation in Tessera's sandbox.
+    """Return the extra options that `tessera open` needs to run `program` in Tessera's sandbox.
 
-    Only Codex needs any. They turn off Codex's approval prompts and its own built-in sandbox.
+    Only Codex needs any. They turn off Codex's own sandbox and approval prompts, which Tessera's sandbox
+    replaces.
     """
     return _codex_in_sandbox(worktree, None) if program == CODEX.name else []
 

@@ -138,11 +138,11 @@ class LiveSession:
             raise InvalidRequest(f"cannot start {self.program}: {error}") from error
 
     def commands(self) -> set[str]:
-        """Return ids for the shell commands that a sandboxed agent still has running.
+        """Return ids for the shell commands that the agent still has running.
 
-        A process counts as a shell command if it has called `setsid`, which leaves out MCP servers. Agents
-        without a sandbox are not tracked, so their result is empty.
+        MCP servers are not included. If the agent is not sandboxed, the result is always empty.
         """
+        # The agent starts each shell command in a new Unix session. MCP servers stay in the agent's session.
         return strays.detached_from(self.terminal.pid) if self._options.is_sandboxed else set()
 
     def end_commands(self, spared: Collection[str]) -> None:

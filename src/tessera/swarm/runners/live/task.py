@@ -99,10 +99,10 @@ class LiveTask:
         self._close_question("The session no longer has the task.")
 
     async def _deliver_answers(self) -> None:
-        """Send the user's answers to the agent that asked for them. On failure, keep them for the next poll.
+        """Send the user's answers to the agent. On failure, keep them for the next poll.
 
-        Codex accepts nothing from Tessera while its conversation is empty. In that case, this asks the user
-        to type a first message.
+        If the agent has switched to a new conversation, it may not accept messages from Tessera yet. In that
+        case, ask the user to type the first message.
         """
         if self._session.activity.status != "unknown":
             if await self._send("\n".join(self._undelivered_answers)):

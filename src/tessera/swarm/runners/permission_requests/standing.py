@@ -2,7 +2,8 @@
 
 A standing approval covers one queue. It lasts until the user revokes it or the task that asked is deleted.
 
-The stored answer is the approval, and answers cannot be changed. Revoking therefore adds a note to the task.
+To revoke an approval, Tessera adds a note to that task which marks the answer as revoked. The answer itself
+cannot be changed.
 """
 
 from __future__ import annotations

@@ -56,7 +56,11 @@ def landlock_abi() -> int:
 
 
 def create_ruleset(rights: int, scopes: int) -> int:
-    """Create a Landlock ruleset that denies `rights` by default and has `scopes`. Return its fd."""
+    """Create a Landlock ruleset that denies `rights` by default, and return its file descriptor.
+
+    `scopes` is a mask of `SCOPE_*` flags. For example, `SCOPE_SIGNAL` blocks signals to processes outside the
+    sandbox.
+    """
     attributes = struct.pack("=QQQ", rights, 0, scopes)
     return call("syscall", _CREATE_RULESET, attributes, len(attributes), 0)
 

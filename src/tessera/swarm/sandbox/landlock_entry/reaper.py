@@ -8,8 +8,9 @@ because Landlock has no PID namespace. To prevent that, a command runs as a chai
    reaper kills them.
 3. The reaper's child rejoins the group and runs the command. Only this process is sandboxed.
 
-A command that exits normally may have started background processes, such as a server. To keep them alive, the
-original process forks before it exits. The reaper then kills them only when that fork dies.
+A command that exits normally may leave background processes, such as a server, which must keep running. The
+original process then forks a stand-in for itself before it exits. Killing the process group later kills the
+stand-in, and the reaper cleans up as in step 2.
 """
 
 import os
