@@ -1,4 +1,4 @@
-"""Show code so that nothing in it is hidden, reordered or interpreted by a terminal."""
+"""Escape invisible and control characters in code, so that they cannot mislead a reviewer."""
 
 from __future__ import annotations
 

@@ -82,7 +82,10 @@ def task_of(schema: Any) -> str | None:
 
 
 def commit_of(schema: Any) -> str:
-    """Return the id of the commit under review, given the answer schema of a review question."""
+    """Return the id of the commit that a review question is about.
+
+    `schema` is the question's answer schema, which accepts only answers that name this commit.
+    """
     return str(schema.get("properties", {}).get("commit", {}).get("const"))
 
 

@@ -114,7 +114,7 @@ def tag(kind: Kind, subject: str = "") -> str:
 
 
 def subject_of(question: Question) -> str:
-    """Return the cause that a blocked task's question names, such as the id of a failed dependency."""
+    """Return what is blocking the task that asked `question`, such as the id of a failed dependency."""
     return problems.subject_in(question.answer_schema)
 
 

@@ -56,7 +56,7 @@ class Progress(Struct, frozen=True):
 
 
 def queue_for(queues: Sequence[str]) -> str:
-    """Return the name of the queue for the forge polling task, such as `tasks.forge`."""
+    """Return the name of the queue, such as `tasks.forge`, through which workers take turns to poll."""
     return f"{queues[0]}.forge"
 
 
@@ -70,7 +70,7 @@ def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progres
 
 
 def ended_in(counts: Counts, queues: Sequence[str]) -> int:
-    """Count the done, dead and cancelled tasks in `queues`, including their merge tasks."""
+    """Count the done, dead and cancelled tasks in `queues` and in each queue's merge queue."""
     names = (*queues, *map(landing_tasks.queue_for, queues))
     return sum(each.done + each.dead + each.cancelled for name in names if (each := counts.queues.get(name)))
 

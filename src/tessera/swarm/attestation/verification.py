@@ -146,10 +146,10 @@ class _Verifier:
         return Verdict(commit, "verified", part_of=landing, statements=signed)
 
     def _landings_with(self, parts: set[str], others: Iterable[str]) -> Iterator[str]:
-        """Yield each commit in `others` that was merged together with a commit in `parts`.
+        """Yield each commit in `others` whose provenance statement also covers a commit in `parts`.
 
-        When several commits are merged at once, only the last gets a signed record, which lists them all.
-        This reads the records of `others` without checking their signatures.
+        When several commits are merged at once, only the last gets a statement, which lists them all. This
+        method does not check signatures.
         """
         for commit in others:
             for blobs in self._index[commit].values():
@@ -181,7 +181,9 @@ class _Verifier:
         if not signed or (signed.type, signed.predicate_type) != (statement.TYPE, statement.PREDICATE_TYPE):
             raise _Invalid("the statement's format is unknown. Try a newer version of Tessera")
         if signed != statement.about(commit, tree, signed.predicate):
-            raise _Invalid(f"the statement is about another commit or tree, not commit {commit[:12]}")
+            raise _Invalid(
+                f"the signed provenance is about another commit or tree, so it cannot vouch for {commit[:12]}"
+            )
         if self._store is not None:
             _compare(self._store, signed.predicate.receipt)
         return Signed(signed, key)
@@ -210,6 +212,6 @@ def _compare(store: Tessera, receipt: Receipt | None) -> None:
             ) from None
     if (receipt.fencing_token, receipt.sha256) not in kept:
         raise _Invalid(
-            f"the store has a different receipt (result hash) for task {receipt.task_id} than the statement."
-            " Check that --store is the store that ran this task"
+            "the commit's provenance and the store each have a different receipt (result hash) for task"
+            f" {receipt.task_id}. Check that --store is the store that ran this task"
         )

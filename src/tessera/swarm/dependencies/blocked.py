@@ -171,10 +171,10 @@ class Monitor:
 def _parked(
     store: Tessera, queues: Sequence[str] | None
 ) -> Iterator[tuple[Dependency | None, list[Question]]]:
-    """Yield the open questions about failed dependencies, as `(dependency, questions)` pairs.
+    """Group the blocked tasks' open questions by the failed dependency that they ask about.
 
-    Each blocked task has one question. If a dependency has since recovered, for example because it was
-    requeued, its pair is `(None, questions)`.
+    Yield `(dependency, questions)` pairs. `dependency` is None if it has since recovered, for example by
+    being requeued.
     """
     by_dependency: dict[str, list[Question]] = {}
     for queue in queues or (None,):

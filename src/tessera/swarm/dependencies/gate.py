@@ -111,10 +111,10 @@ class Gate:
         return dependency.state is State.UNFINISHED
 
     def _is_passed_on(self, dependency: Dependency, join: Lease) -> bool:
-        """Return True if `dependency` is a direct dependency of `join` and has unmerged commits.
+        """Return True if the output of `join`, a task that only groups others, must list `dependency`.
 
-        `join` is a task that only groups dependencies. Tasks that depend on `join` need those commits, so
-        `join` passes the dependency's id on in its output.
+        The output lists the direct dependencies that have unmerged commits, so that later tasks can find
+        those commits.
         """
         if dependency.task is None or dependency.state not in (State.DONE, State.LANDING):
             return False

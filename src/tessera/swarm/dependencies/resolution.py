@@ -23,7 +23,7 @@ UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies 
 
 
 class State(Enum):
-    """The state of a task that another task depends on. "Landing" means merging the task's branch."""
+    """The state of a task that another task depends on. `LANDED` means that its branch was merged."""
 
     LANDED = auto()
     DONE = auto()  # without a landing
@@ -98,9 +98,8 @@ def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
     """Return the current state of each dependency of the leased task.
 
-    Some indirect dependencies are included. A join task groups other tasks, and its output lists those whose
-    commits were not yet in the target branch. If a dependency is a finished join task, the tasks in its
-    output are returned too.
+    A dependency may be a join task, which only groups other tasks. The result then also includes the group's
+    members that were still unmerged when the join task finished.
     """
     states = {given.task_id: given.state for given in lease.dependencies}
     found: dict[str, Dependency] = {}

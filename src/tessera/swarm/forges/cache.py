@@ -22,7 +22,7 @@ class Page:
 
 
 class PageCache:
-    """Maps URLs to pages, and drops the least recently used ones. Thread-safe."""
+    """A thread-safe LRU cache of API responses, keyed by URL."""
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
         self._pages: OrderedDict[str, Page] = OrderedDict()

@@ -133,7 +133,7 @@ class Forge(Protocol):
         """Return True if an account may push to the repository, or is listed in `trusted`."""
 
     def open_issues(self, label: str) -> list[Issue]:
-        """Return the open issues that have a label, oldest first and without pull requests."""
+        """Return the open issues labelled `label`, oldest first and without pull requests."""
 
     def issue(self, number: int) -> Issue:
         """Return an issue."""

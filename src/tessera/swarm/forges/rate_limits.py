@@ -44,7 +44,10 @@ class RateLimits:
             self._raise_if_limited()
 
     def observe(self, status: int, headers: Mapping[str, str], message: str, *, is_write: bool) -> None:
-        """Record a response. Raise `ForgeUnavailable` if a rate limit has refused the request."""
+        """Update the rate limit state from a response's status, headers and error message.
+
+        Raise `ForgeUnavailable` if the request was rate limited.
+        """
         is_exhausted = headers.get("x-ratelimit-remaining") == "0"
         has_delay = "retry-after" in headers
         is_refused = (

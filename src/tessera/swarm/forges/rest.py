@@ -60,7 +60,7 @@ class RestForge(ABC):
 
     @abstractmethod
     def _check_features(self, repository: documents.Repository) -> Iterable[str]:
-        """Run the token permission checks that only this kind of forge needs. Return warnings."""
+        """Check the token permissions that are specific to GitHub or to Gitea. Return warnings."""
 
     def check_access(self) -> list[str]:
         """Check that the token has the access that the `[forge]` settings need. Return warnings."""
@@ -103,7 +103,7 @@ class RestForge(ABC):
         return trust[name]
 
     def open_issues(self, label: str) -> list[Issue]:
-        """Return the open issues that have a label."""
+        """Return the open issues labelled `label`."""
         query = {**self._ISSUE_FILTER, **({} if "," in label else {"labels": label})}
         found = self._client.items(f"{self._path}/issues", documents.Issue, query)
         issues = [issue.converted() for issue in found if issue.pull_request is None]

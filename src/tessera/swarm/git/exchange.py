@@ -51,7 +51,7 @@ class _Record(msgspec.Struct):
 
 
 class Exchange:
-    """Syncs the agent's git directory and Tessera's git directory for one worktree."""
+    """Syncs a worktree's two git directories: an untrusted one for the agent, and Tessera's own."""
 
     def __init__(self, clone: Clone, git: Git, agent: AgentRepository) -> None:
         assert git.git_dir is not None
@@ -217,10 +217,9 @@ def copy_index(git_dir: Path, destination: Path) -> bool:
 
 
 def _items(git_dir: Path, common_dir: Path, ref: str | None) -> dict[str, str | None]:
-    """Read the values of `ref`, HEAD and the `MERGE_*` files from a git directory.
+    """Read the values of the branch `ref`, HEAD and the `MERGE_*` files from a git directory.
 
-    Only the task's branch, `ref`, is synced. If HEAD points to any other branch, its value is therefore
-    returned as a commit id.
+    HEAD is returned as a symbolic ref if `ref` is checked out, and as a commit id otherwise.
     """
     items = {ref: ref_files.resolve(common_dir, ref)} if ref else {}
     is_on_branch = ref is not None and ref_files.head_ref(git_dir) == ref

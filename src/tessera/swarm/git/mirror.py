@@ -102,7 +102,7 @@ class Mirror:
         return any(started(int(pid)) == start for pid, _, start in identities)
 
     def _update(self) -> _Listing:
-        """Bring the private copy of the worktree up to date. Return the inode number of each path."""
+        """Update the mirror's hard links to match the worktree. Return the mirror's paths and inodes."""
         self._path.mkdir(parents=True, exist_ok=True)
         wanted, present = _listing(self._worktree), _listing(self._path)
         for name in reversed(list(present)):

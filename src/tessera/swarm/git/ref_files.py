@@ -1,4 +1,4 @@
-"""Read a git directory's refs as data, without running git there and without following links."""
+"""Read a git directory's refs as data, without running git there or following symlinks."""
 
 from __future__ import annotations
 

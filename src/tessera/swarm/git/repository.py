@@ -96,9 +96,8 @@ class Repository:
     def starting_point(self) -> str:
         """Fetch, and return the commit from which a new task starts.
 
-        Without a remote, this is the tip of the local target branch. With pull requests, it is the tip of the
-        remote's target branch. Otherwise it is normally the remote's tip, but the local tip if the local
-        branch is ahead.
+        This is normally the tip of the remote's target branch. The local tip is used if there is no remote.
+        Unless pull requests are in use, it is also used when the local branch is ahead.
 
         Raise `GitError` if the remote is unreachable.
         """

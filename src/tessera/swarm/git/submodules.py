@@ -1,7 +1,7 @@
 """Submodules and nested repositories. A branch records only a commit id for each, and none of their files.
 
 An agent could edit a nested repository's config to make git execute any command. Tessera therefore never lets
-git load that config, and reads the files in the nested git directory itself.
+git load that config. Instead, it reads the nested git directory as plain files.
 """
 
 from __future__ import annotations
@@ -108,7 +108,10 @@ def _nested(worktree: Worktree) -> Iterator[str]:
 
 
 def _git_dir(worktree: Worktree, name: str) -> Path | None:
-    """Return a nested repository's git directory, or None if that does not belong to the worktree."""
+    """Return the git directory of the nested repository at path `name`.
+
+    Return None if its `.git` points outside the worktree and the worktree's own git directories.
+    """
     link = ref_files.text(worktree.path, f"{name}/.git") or ".git"
     with suppress(ValueError):  # the path has a NUL character
         path = Path(os.path.realpath(worktree.path / name / link.removeprefix("gitdir: ")))

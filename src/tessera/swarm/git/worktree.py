@@ -60,7 +60,7 @@ class Worktree:
             place for Tessera's notes about the worktree.
         agent: The separate git directory for the agent and other untrusted commands.
         git: Runs Tessera's git commands in the worktree. It keeps the two git directories in sync.
-        mirror: A copy of the files that the agent cannot reach. Tessera runs git there whenever the agent's
+        mirror: A copy of `path`, kept outside the sandbox. Tessera runs git there whenever the agent's
             processes are running, because they could tamper with `path`.
         private: The directory that contains `agent` and `mirror`.
     """

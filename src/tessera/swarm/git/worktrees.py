@@ -166,10 +166,9 @@ class Worktrees:
             self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
     def _publish_abandoned_branch(self, worktree: Worktree, current: str | None) -> None:
-        """Save the task's branch to the user's repository if the worktree has left that branch.
+        """Save the task's branch to the user's repository if it is no longer checked out.
 
-        For example, an agent may stop in the middle of a rebase, with HEAD detached. `current` is the
-        checked-out branch, which the caller saves.
+        `current` is the branch that is checked out now, or None if HEAD is detached, as during a rebase.
         """
         file = worktree.git_dir / BRANCH_FILE
         if file.exists() and (branch := file.read_text()) != current:

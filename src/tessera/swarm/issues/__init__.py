@@ -1,1 +1,1 @@
-"""Turn a forge's labelled issues into tasks, and report on them in a comment."""
+"""Turn a forge's labelled issues into tasks, and post each task's status as a comment on its issue."""

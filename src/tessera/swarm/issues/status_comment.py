@@ -133,8 +133,8 @@ def _awaited_by(store: Tessera, task_id: str) -> list[str]:
 def _subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
     """Yield the current state of each subtask of `task`.
 
-    A subtask that finished without a branch may have delegated its work, so its subtasks are included
-    recursively.
+    Recurse into the subtasks that finished with nothing to merge, since their own subtasks may have done the
+    work.
     """
     for member in landing_tasks.lineage_of(store, task):
         for subtask in filter(None, (resolution.resolve(store, child) for child in member.children)):

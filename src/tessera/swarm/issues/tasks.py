@@ -78,7 +78,7 @@ class IssueTasks:
         return True
 
     def has_ended(self, task: UserTask) -> bool:
-        """Return True if `task` was marked as ended, for example because its issue was closed."""
+        """Return True if Tessera has stopped tracking `task`, for example because its issue was closed."""
         if (task_id := id_of(task)) not in self._ended:
             self._ended[task_id] = any(map(self._has_note, task.task_ids))
         return self._ended[task_id]

@@ -44,5 +44,5 @@ def save(context: Context, advance: Advance) -> None:
 
 
 def read(context: Context) -> Advance | None:
-    """Return this merge task's record of the commit that it was about to merge, or None."""
+    """Return the record that this merge task last saved before moving the target branch, or None."""
     return msgspec.convert(checkpoint.read(context, _KEY), Advance | None)

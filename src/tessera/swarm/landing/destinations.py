@@ -143,7 +143,7 @@ class RemoteDestination(Destination):
         return True
 
     def forget(self, works: Sequence[Work]) -> None:
-        """Delete the temporary remote refs that shared `works` between machines until they were merged."""
+        """Delete the temporary refs that made the commits in `works` available on the remote."""
         self._remote.delete_work({commit for work in works for commit in (work.commit, *work.includes)})
 
     def sync_checkout(self) -> None:

@@ -125,7 +125,7 @@ class MergeQueue:
                 self._results[candidate] = result
 
     def _step(self) -> None:
-        """Merge and test one batch of branches. Deliver it if it passes, and bisect it if it fails."""
+        """Check one batch of branches, then merge it into the target branch or bisect the failure."""
         group: list[Candidate] = []
         try:
             if not self._suspects:
@@ -154,7 +154,7 @@ class MergeQueue:
             self._runtime.sleep(STORE_RETRY_SECONDS)
 
     def _without_landed(self, group: list[Candidate], base: Base) -> list[Candidate]:
-        """Finish the branches in `group` that are already in the target branch, and return the rest."""
+        """Return the branches in `group` that still need merging, and report the others as merged."""
         git, landed = self._repository.clone.git, {}
         self._unticked.clear()
         for candidate in group:

@@ -215,7 +215,7 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
 
 
 def _size_and_cost(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> str:
-    """Return a text such as "3 files, $0.42". The cost covers attempts and reviews, if it is known."""
+    """Summarize the files changed and the LLM cost, as in "3 files, $0.42". Omit an unknown cost."""
     output = candidate.output
     files = landed.file_count or output.get("file_count") or len(output.get("files") or ())
     usd = 0.0

@@ -32,7 +32,10 @@ class FetchWork:
     destination: Destination
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
-        """Obtain `candidate`'s commit. Raise `Blocked` if it cannot be found and is not yet merged."""
+        """Fetch the commit to be merged into Tessera's clone.
+
+        Raise `Blocked` if the commit cannot be found, unless it has already been merged.
+        """
         work, repository = candidate.work, self.repository
         if repository.obtain(work.commit):
             return None

@@ -43,7 +43,7 @@ class Ticks:
         self._commits: dict[tuple[str, str], str] = {}  # reused, so that a passed check is not repeated
 
     def is_missing(self, tip: str, candidate: Candidate) -> bool:
-        """Return True if `candidate` still has to be marked as done in its Markdown plan at commit `tip`."""
+        """Return True if the task being merged still needs its checkbox ticked in the plan at `tip`."""
         return candidate not in self._given_up and self._ticked_tree(tip, candidate) is not None
 
     def give_up(self, candidate: Candidate) -> None:
@@ -163,13 +163,10 @@ class Ticks:
 
 
 def _is_task(candidate: Candidate, task_id: str) -> bool:
-    """Return True if the task `task_id` exists.
-
-    If the store cannot be queried, assume that the task exists, so that its checkbox is not ticked by
-    mistake. `candidate` only provides the connection to the store.
-    """
+    """Return True if the store has a task `task_id`. If the query fails, assume that it does."""
     try:
         candidate.context.store.task(task_id)
     except TesseraError as error:
+        # A checkbox whose id is unknown may be mistaken for the merged task's, so True is the safe guess.
         return not isinstance(error, NotFound)
     return True

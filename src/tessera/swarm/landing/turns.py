@@ -45,8 +45,7 @@ class Turns:
     async def may_claim(self) -> float:
         """Return 0 if the worker may claim a merge task now, or else the seconds to wait.
 
-        The worker may try once per poll interval, and again immediately after it gets a task. It must wait
-        while another merge worker is active.
+        Only one merge worker may be active at a time. Polling of an empty queue is throttled.
         """
         try:
             async with asyncio.timeout(2 * POLL_SECONDS), self._polling:
@@ -59,7 +58,7 @@ class Turns:
         return POLL_SECONDS if await asyncio.to_thread(self.other_lander) else 0
 
     def claimed(self) -> None:
-        """Record that a merge task was claimed, so that the next claim can follow without a delay."""
+        """Record a successful claim, so that the next `may_claim` skips its polling delay."""
         self._has_claimed = True
 
     def other_lander(self) -> bool:

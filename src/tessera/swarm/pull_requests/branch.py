@@ -163,9 +163,8 @@ class Branches:
     def has_all_of(self, tip: str, commit: str, known: str | None) -> bool:
         """Return True if the target branch's `tip` already contains every change in `commit`.
 
-        Call this after the pull request has been merged. The test is a trial merge of `commit` into `tip`.
-        `known` is the pull request's head from before `commit` was made. It serves as the merge base if the
-        pull request was squashed or rebased.
+        Use this after a pull request is merged, to find out whether the agent's latest fix, `commit`, was
+        included. `known` is the pull request commit that the fix is based on.
         """
         with self._checker.worktree(tip) as worktree:
             merged = self._merge(worktree, self._replacing(tip, known, commit), commit)
@@ -227,11 +226,11 @@ class Branches:
         return failure
 
     def _replacing(self, commit: str, known: str | None, work: str) -> str:
-        """Return a stand-in for `commit` into which `work` merges without false conflicts.
+        """Return a commit with the same files as `commit`, but with `known` among its ancestors.
 
-        `work` builds on `known`, whose changes are already in `commit`. After a squash or rebase, git cannot
-        see that. The stand-in has the files of `commit`, with `known` as an extra parent. If no stand-in is
-        needed, return `commit` itself.
+        A squash or rebase drops `known` from the history. Merging a branch that is based on `known`, such as
+        `work`, would then cause false conflicts. If `work` does not have this problem, return `commit`
+        itself.
         """
         if known is None or self._git.is_ancestor(known, commit) or not self._git.is_ancestor(known, work):
             return commit

@@ -211,10 +211,10 @@ def _find(visit: Visit) -> PullRequest | None:
 
 
 def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
-    """Return ids, such as "c123", of the comments that Tessera posted on cancelling the task.
+    """Return ids, such as "c123", of Tessera's "task cancelled" comments that are not yet handled.
 
-    These comments show that Tessera, not a person, closed the pull request. A comment is skipped if the pull
-    request was already reopened because of it.
+    Tessera posts this comment when it closes a cancelled task's pull request. If the task is retried, the
+    comment shows that no person closed the pull request, so it is safe to reopen.
     """
     keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
     return [key for key in keys if key not in visit.handled]

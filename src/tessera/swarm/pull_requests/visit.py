@@ -82,10 +82,11 @@ class Visit:
         ]
 
     def record_for_agent(self, *delivered: str) -> Record:
-        """Push the pull request's head to a temporary ref, and return a `Record` for the agent.
+        """Prepare to return the pull request to the agent for changes.
 
-        The agent fetches that ref to make its fixes. `delivered` holds the ids of the comments and failures
-        to fix. The returned record lists them as handled.
+        Push its head to a temporary ref for the agent to fetch. Return the pull request's details, to go in
+        the agent's next task. `delivered` holds the ids of the feedback sent with that task, which is
+        recorded so that it is not sent again.
         """
         record = self.state.record
         if record.head is not None:

@@ -1,7 +1,7 @@
 """Watch open pull requests for changes.
 
-Each pull request has a merge task, which sleeps between runs. A change wakes that task early, so a missed
-change only causes a delay. If a task is cancelled, its pull request is closed.
+Each pull request has a merge task, which rechecks it on a timer. The watcher only wakes that task sooner when
+something changes. It also closes the pull requests of cancelled tasks.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class _Watched:
 
 
 class Watcher:
-    """Watches the open pull requests of a worker's queues, and resumes their merge tasks on changes."""
+    """Polls open pull requests. When one changes, wakes the task that is waiting to merge it."""
 
     def __init__(
         self, forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
@@ -132,7 +132,7 @@ class Watcher:
         return fingerprint != saved.fingerprint
 
     def _has_new_conflict(self, watched: _Watched, saved: State, tip: str | None) -> bool:
-        """Return True if a new target branch `tip` may have created or resolved a merge conflict."""
+        """Return True if the pull request's conflict status may have changed with the new target `tip`."""
         if tip is None or tip in (watched.tip, saved.tip) or saved.record.head is None:
             return False
         watched.tip, clone = tip, self._repository.clone

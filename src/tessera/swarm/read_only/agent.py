@@ -1,4 +1,4 @@
-"""The interface for agents that plan or review code, and an implementation for shell commands."""
+"""The interface for agents that plan or review code, and an agent that is a plain shell command."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Start a read-only agent in a temporary worktree, which is deleted without committing."""
+"""Start a read-only agent in a temporary worktree. Any changes that it makes there are discarded."""
 
 from __future__ import annotations
 

@@ -90,10 +90,10 @@ def merged(
 
 
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:
-    """Return the commits that earlier review rounds produced for `candidate`'s task.
+    """Return the earlier versions of the branch under review, as commit ids.
 
-    These are the agent's commit from each round and, if there is a pull request, that pull request's head at
-    the time.
+    These are the commits that were returned to the agent for changes, and the pull request's head at each of
+    those times.
     """
     commits = set[str | None]()
     for task in tasks.lineage_of(candidate.context.store, candidate.task):
