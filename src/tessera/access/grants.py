@@ -196,7 +196,10 @@ def may_resume(caller: Caller, parked_by: str | None) -> None:
     `parked_by` is the id of the key that paused the task. Admins are exempt.
     """
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
-        raise Forbidden("this task was paused with your API key, so you may not resume it: use another key")
+        raise Forbidden(
+            "the API key that paused a task for input may not resume it, because it would be answering "
+            "its own question: use another key"
+        )
 
 
 def may_answer(caller: Caller, asked_by: str | None) -> None:

@@ -66,10 +66,9 @@ class IssuedKey(Answer, frozen=True):
 
 
 class Approval(Answer, frozen=True):
-    """A single-use token that lets an admin issue an API key with the `public` effect class.
+    """A single-use token that lets an admin issue an API key for tasks with external side effects.
 
-    That class covers tasks that affect the outside world, such as by sending email. The token is shown only
-    once.
+    Such tasks, for example sending email, have the effect class `public`. The token is shown only once.
     """
 
     approval: str

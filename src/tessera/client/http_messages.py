@@ -267,24 +267,24 @@ def _seconds(value: Raw) -> float:
 def _in_header(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's JSON `value` to text for an HTTP header.
 
-    If `value` looks unsafe for a header, this validates the whole request, `document`, and raises
-    `InvalidRequest` for any invalid field.
+    Raises:
+        InvalidRequest: `value` is not valid for the field and cannot be sent in a header.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
-        models.decode(document, row.ask)
+        models.decode(document, row.ask)  # validate the request, to raise the same error as the service
     return str(decoded)
 
 
 def _in_path(row: Row, document: bytes, value: Raw) -> str:
     """Convert a request field's JSON `value` to text for a segment of the URL path. Nothing is escaped.
 
-    If `value` has an unsafe character such as `/`, this validates the whole request, `document`, and raises
-    `InvalidRequest` for any invalid field.
+    Raises:
+        InvalidRequest: `value` is not valid for the field and has an unsafe character, such as `/`.
     """
     decoded = msgspec.json.decode(value)
     if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
-        models.decode(document, row.ask)
+        models.decode(document, row.ask)  # validate the request, to raise the same error as the service
     return str(decoded)
 
 

@@ -93,7 +93,7 @@ class HeartbeatResult(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         expires_at: The lease's new expiry time.
-        fencing_token: The new token, if the call passed `renew`.
+        fencing_token: A new token. Present only if the tool was called with `renew=true`.
         notes: Notes added to the task since it was claimed.
         answers: The task's questions that were answered since it was claimed.
     """
@@ -179,7 +179,7 @@ class ShortTool(Tool, frozen=True):
 
 
 class StructuredOnlyTool(Tool, frozen=True):
-    """A regular MCP tool that saves tokens by returning structured content without a text copy."""
+    """An MCP tool that saves tokens by returning structured content without a text copy."""
 
     async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
         """Run the tool's operation, and return its response as structured content, or its error as text."""
@@ -456,7 +456,7 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
 
 @cache
 def _backlog() -> Tool:
-    """Return the internal tool that counts a queue's unfinished tasks. Agents do not see it."""
+    """Return a tool that counts a queue's unfinished tasks. Only the `claim` tool calls it."""
     return _tool(Row("backlog", "", {"name": ""}, models.Backlog, lambda response: response))
 
 

@@ -30,7 +30,7 @@ QUOTA, FULL, LATE = "quota", "full", "late"  # reasons for rejecting a claim
 
 
 class Permit(Struct):
-    """A slot under the service's concurrency limit, held while a claim or a batch of claims runs."""
+    """A slot under the service's concurrency limit, held while a claim request is processed."""
 
     claims: int
     since_us: int  # time of admission
@@ -119,8 +119,12 @@ class AdmissionQueue:
     async def acquire(self, key_id: str | None, claims: int, *, parked: bool = False) -> Permit:
         """Wait until the concurrency limit lets a claim request run, and return a permit.
 
-        Pass the permit to `release` afterwards. `claims` is the number of tasks requested. Set `parked` for a
-        request that is already long polling, so that it may wait even if too many others are waiting.
+        Pass the permit to `release` afterwards.
+
+        Args:
+            claims: The number of tasks requested.
+            parked: True if this is a long poll that is trying again. It is exempt from the cap on the number
+                of waiting requests.
 
         Raises:
             RateLimited: The wait timed out, or too many requests are waiting.

@@ -8,9 +8,9 @@ already in progress, and the sync of its own commit.
   share each sync.
 - If claims take longer, they are delaying each other and other operations. The limit falls.
 
-The longer a sync takes, the more claims can be processed during it, so a slow disk gets a higher limit. On a
-very fast disk, two syncs would leave no time to batch commits. The limit therefore never falls while claims
-take less than 20 ms.
+The longer a sync takes, the more claims can be processed during it, so a slow disk gets a higher limit. The
+limit never falls while claims take less than 20 ms. Without this floor, a very fast disk would get a limit
+too low for commits to be batched.
 
 This module does no I/O: callers pass in times and latencies.
 
@@ -51,7 +51,7 @@ class AdmissionLimit:
         self._reset()
 
     def limit(self, now_us: int) -> int:
-        """Return how many claims may currently run at the same time."""
+        """Return how many claim requests may currently be processed at the same time."""
         if self._has_samples and now_us - self._last_us > RESET_US:
             self._reset()
         return int(self._limit)

@@ -4,8 +4,8 @@ Closing the connection is not enough. The service may lease a task before it not
 task would be stuck until its lease expired.
 
 The worker therefore sends a second claim, with the same idempotency key and `kinds=[]`. The service treats
-this as a withdrawal: it stops the first claim and returns any leases that the first claim obtained. The
-worker then releases those leases.
+this as a withdrawal and stops the first claim. If the first claim has already leased tasks, the response
+lists those leases, so that the worker can release them.
 """
 
 from __future__ import annotations
@@ -24,35 +24,43 @@ class WithdrawnError(Exception):
 
 
 class OpenClaim:
-    """A claim that may still lease a task."""
+    """A pending request for tasks, which the worker that sent it can still withdraw (cancel)."""
 
     def __init__(self) -> None:
         self._is_withdrawn = False
         self._attempting = asyncio.Lock()
 
     async def attempt(self, lease_tasks: Callable[[], Awaitable[Any]]) -> Any:
-        """Await `lease_tasks` and return its result. Raise `WithdrawnError` if the claim was withdrawn."""
+        """Await `lease_tasks` and return its result.
+
+        Raises:
+            WithdrawnError: The worker has already cancelled this request for tasks.
+        """
         async with self._attempting:
             if self._is_withdrawn:
                 raise WithdrawnError
             return await lease_tasks()
 
     async def withdraw(self) -> None:
-        """Prevent further attempts, and wait for the one in progress to finish."""
+        """Stop this request from leasing tasks, and wait for any running `attempt` call to finish."""
         self._is_withdrawn = True
         async with self._attempting:
             pass
 
 
 class OpenClaims:
-    """The claims that may still lease a task, by API key and idempotency key."""
+    """The pending claim requests, indexed by API key and idempotency key."""
 
     def __init__(self) -> None:
         # Weak, because an attempt can outlive the request that started it.
         self._by_key = WeakValueDictionary[tuple[str | None, str], OpenClaim]()
 
     async def open(self, caller: Caller, params: Claim) -> OpenClaim:
-        """Register a claim request. If its `kinds` is empty, first withdraw the claim that it repeats."""
+        """Register a claim request, so that the worker can withdraw it later.
+
+        By convention, a request with `kinds=[]` is a withdrawal. It cancels the earlier request that has the
+        same idempotency key.
+        """
         if params.idempotency_key is None:
             return OpenClaim()
         key = caller.key_id, params.idempotency_key
@@ -65,5 +73,5 @@ class OpenClaims:
 
 
 def is_wait_or_withdrawal(params: object) -> bool:
-    """Return True for a claim that long polls or withdraws another claim. The fast path handles neither."""
+    """Return True if `params` is a long-polling claim, or a request to cancel an earlier claim."""
     return isinstance(params, Claim) and (params.wait_seconds > 0 or params.kinds == [])

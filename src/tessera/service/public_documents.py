@@ -21,7 +21,7 @@ _HEALTHY: Final = b'{"ok":true}'  # the store's health is at /v1/health
 
 
 async def serve_document(request: Request, engine: AsyncEngine, cors: Cors) -> Response:
-    """Serve a document. The OpenAPI document is built in a thread on first use, to keep the loop free."""
+    """Serve the liveness check, the worker guide or the OpenAPI document, depending on the path."""
     if (response := check_read_method(request, cors)) is not None:
         return response
     if request.path == GUIDE:

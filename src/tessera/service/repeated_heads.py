@@ -121,7 +121,7 @@ class CachedHead:
             params = self._decode(body)
         except _DECODING_ERRORS:
             return None
-        if len(names) - len(set(names)) != _expected_repeats(params):
+        if len(names) - len(set(names)) != _expected_repeats(params):  # a field may be duplicated
             return None
         if (self._takes_key and getattr(params, _KEY_FIELD) is not None) or is_wait_or_withdrawal(params):
             return None
@@ -143,8 +143,8 @@ class RepeatedHeads:
     def request(self, data: bytes, client: Any) -> FastRequest | None:
         """Build a request from `data` without the HTTP parser, if its headers match an earlier request's.
 
-        Returns None unless `data` is exactly one complete request. The caller must then parse and validate
-        `data` in the regular way. Do not call this while the parser is partway through another request.
+        Returns None if there is no match, or if `data` is not exactly one complete request. On None, fall
+        back to the parser. Do not call this while the parser is partway through another request.
         """
         for cached in self._cached:
             if (params := cached.match(data)) is not None:
@@ -179,10 +179,10 @@ class RepeatedHeads:
 
 
 def _expected_repeats(params: Model) -> int:
-    """Return how many times a valid JSON body for `params` repeats a top-level field name.
+    """Return how many extra times `idempotency_key` may appear in the JSON body of `params`.
 
-    The caller uses this to detect duplicate fields without a full parse. The count is 0 except for
-    `submit_and_claim`, where each nested result can have its own `idempotency_key`.
+    A `submit_and_claim` body can have one such key per result, so three results with keys give 2. For other
+    requests, the count is 0.
     """
     if not isinstance(params, SubmitAndClaim):
         return 0

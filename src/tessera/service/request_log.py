@@ -34,7 +34,7 @@ class LogFormatter(logging.Formatter):
         self._as_json = as_json
 
     def format(self, record: logging.LogRecord) -> str:
-        """Format a record as one line, or as several if a text record has a traceback."""
+        """Format a log record as JSON or plain text, with API keys redacted."""
         message = super().format(record)
         message = _SECRET.sub(r"\1_[redacted]", message)
         at = rfc3339(self._now_us())

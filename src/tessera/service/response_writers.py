@@ -24,12 +24,10 @@ class WritableConnection(Protocol):
 
 
 class AsgiWriter:
-    """Writes the response to a request that goes through ASGI.
+    """Writes a whole HTTP response straight to the socket, which is faster than ASGI's `send`.
 
-    `reply` writes a whole response directly to the socket, which is faster than ASGI's `send`.
-
-    Uvicorn is also given this object as the request's transport. When uvicorn closes the connection, it
-    therefore calls this class's `close`, which gives the client time to read the response.
+    It also replaces uvicorn's transport for the request. This lets `close` delay closing the connection, so
+    that a client that is still uploading does not lose the response.
     """
 
     __slots__ = ("_connection", "_cycle", "write")
@@ -135,7 +133,7 @@ def encode_response(status: int, headers: Pairs, body: bytes, keep_alive: bool) 
 
 
 class ClosingWriter:
-    """The response writer for a malformed request, which closes the connection afterwards."""
+    """Writes the response to a malformed request, and then closes the connection."""
 
     def __init__(self, connection: WritableConnection) -> None:
         self._connection = connection

@@ -233,7 +233,7 @@ class LongPolling:
                     await until_changed(changed, left)
 
     def has_waiters(self, queue: str) -> bool:
-        """Return True if a claim is long polling on the queue."""
+        """Return True if any long-polling request is waiting for a task from `queue`."""
         return self._waiters.has_waiters(queue)
 
     def release_unseen(self, caller: Caller, params: Claim | SubmitAndClaim, result: Any) -> None:

@@ -315,7 +315,7 @@ class Attempt:
 
 
 def _describe(release: Release) -> str:
-    """Describe a release for the log: its reason, and any delay or pause that it asks for."""
+    """Return the log text for giving a task back to its queue: the reason, and any delay or pause."""
     paused = release.resource or "similar tasks"
     parts = (
         release.reason,

@@ -40,8 +40,9 @@ UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an
 class Entry(Struct, frozen=True, gc=False):
     """One encoded request that is waiting to be batched, and the future that receives its response.
 
-    `slot` is set only if the request submits a task as successful. It is that task's concurrency slot, for
-    which the batch can claim a new task.
+    Attributes:
+        slot: The concurrency slot that this request frees, so that the batch can claim a new task. Set only
+            when submitting a successful result.
     """
 
     request: Raw

@@ -26,7 +26,7 @@ class NoChildren(list[Outcome]):
 
 
 def may_lack_outputs(lease: Lease) -> bool:
-    """Return True if the store may have omitted some child tasks' outputs to keep the lease small."""
+    """Return True if some outputs in `lease.children` may have been left out for being too large."""
     if not any(child.output is None and child.state == "done" for child in lease.children):
         return False
     return len(msgspec.json.encode([child.output for child in lease.children])) > LEASE_OUTPUTS_BYTES_MAX / 2

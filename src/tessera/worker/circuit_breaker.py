@@ -1,4 +1,4 @@
-"""Stop `tessera work` when a setup problem makes the command fail for one task after another."""
+"""Stop a misconfigured worker before it fails every task in the queue."""
 
 from __future__ import annotations
 
@@ -31,7 +31,8 @@ class CircuitBreaker:
     def spares_tasks(self) -> bool:
         """True if a setup failure, such as a missing program, should not count against the task.
 
-        This is true until the worker first completes a task, and whenever the breaker is open.
+        This is the case if the worker has never completed a task, or if the same failure keeps repeating. The
+        worker is then more likely to be at fault than the task.
         """
         return not self._has_succeeded or self.is_open
 
@@ -69,21 +70,15 @@ class CircuitBreaker:
 
 
 class ImmediateBreaker(CircuitBreaker):
-    """A circuit breaker that opens at the first setup failure if the worker has never completed a task.
+    """A circuit breaker that reports a broken setup, such as a missing program, right away.
 
-    A setup failure is a problem such as a missing program. A worker that has completed a task gets the usual
-    limit of 10 similar failures in a row.
-
-    Use this for a supervised worker, which reports the problem and keeps trying instead of stopping.
+    If the worker has never completed a task, one setup failure opens the breaker. Otherwise it takes 10
+    similar failures in a row. Workers that run under a supervisor use this breaker.
     """
 
     @property
     def is_open(self) -> bool:
-        """True if the worker's setup seems to be broken, for example because a program is missing.
-
-        The breaker opens after one such failure, or after 10 in a row if the worker has ever completed a
-        task.
-        """
+        """True if the worker's setup seems to be broken, for example because a program is missing."""
         return super().is_open or (self._failures > 0 and not self._has_succeeded)
 
     def reason(self, cause: str) -> str:

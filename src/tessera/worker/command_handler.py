@@ -226,7 +226,7 @@ def _is_live(store: Tessera, lease: Lease) -> bool:
 
 
 def how_holder_ended(store: Tessera, lease: Lease) -> str:
-    """Return the outcome to report when the command run for a task has ended `lease` itself.
+    """Find out how an agent ended `lease` without submitting a result.
 
     Returns "parked" if the task now waits for input, "split" if it waits for child tasks, and "handed back"
     otherwise.

@@ -274,10 +274,7 @@ class HeldLease:
             log.debug("%s: could not store the traceback: %r", self.lease.task_id, error)
 
     async def load_child_outputs(self) -> None:
-        """Fetch the outputs of child tasks that were too large to come with the lease.
-
-        They are added to `self.lease.children`.
-        """
+        """Fill in the outputs that were left out of `self.lease.children` because of their size."""
         complete = await self.request(lambda token: children.with_outputs(self._store, self.lease))
         self.lease = structs.replace(self.lease, children=complete)
 

@@ -14,8 +14,8 @@ class Split(Struct, frozen=True):
     The task waits until every child has ended. Its handler then runs again, with the children's outputs in
     `lease.children`.
 
-    If `children` is empty, the handler runs again immediately. `lease.children` is then empty but truthy, so
-    the example below splits only once.
+    After a split, `lease.children` is always truthy, even if there were no children. Test it to tell the
+    first run from the second. With no children, the second run starts immediately.
 
     Attributes:
         children: Up to 10,000 dicts, each with a `brief` (the child's input). See `Tessera.split` for the

@@ -99,7 +99,7 @@ class Examples:
 
 
 def _matching(schema: Schema) -> str:
-    """Return a sample string that matches the schema's pattern, or a placeholder if none does."""
+    """Return the first of `_SAMPLE_STRINGS` that matches the schema's pattern. Default: "…"."""
     if "pattern" not in schema:
         return "…"
     return next((form for form in _SAMPLE_STRINGS if re.search(schema["pattern"], form)), "…")

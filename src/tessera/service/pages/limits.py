@@ -39,8 +39,7 @@ class LimitPages(Handlers):
     async def define(self, request: PageRequest) -> Response:
         """Set a concurrency or rate limit from the submitted form, for one queue or across all queues.
 
-        For one queue, leaving both numbers blank removes the limit. Across all queues, blank numbers leave
-        the resource unlimited, but pausing it in one queue then pauses it in every queue.
+        A number that is left blank means unlimited.
         """
         numbers = {
             name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)
@@ -55,12 +54,13 @@ class LimitPages(Handlers):
                 "and leave the task kind blank"
             )
         else:
+            # Saved even if both numbers are blank, because it also makes a pause apply to all queues.
             params = models.decode(strict_json({"resource": resource, **numbers}), models.DefineSharedLimit)
             await self._actions.write(request, "define_shared_limit", params)
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))
 
     async def unshare(self, request: PageRequest) -> Response:
-        """Remove the limit that all queues share for the resource given in the form."""
+        """Remove a resource's cross-queue limit. The submitted form names the resource."""
         params = models.convert({"resource": request.form_value("resource")}, models.SharedLimitRef)
         await self._actions.write(request, "remove_shared_limit", params)
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))

@@ -32,10 +32,10 @@ _MODES = ("fields", "text", "json")
 
 
 class Work(Handlers):
-    """Handlers for listing and answering questions, including those of parked (waiting) tasks."""
+    """Handlers for the pages where people see and answer workers' questions."""
 
     async def tasks(self, request: PageRequest) -> Response:
-        """List the workers' open questions that the signed-in user may answer."""
+        """Show the list of unanswered questions that the signed-in user may answer."""
         check_query(request.fields, "queue", "resumed", "answered", "question")
         queue = request.fields.get("queue") or None
         found: dashboard_queries.ParkedTasks = await self._actions.read(
@@ -95,7 +95,7 @@ class Work(Handlers):
         return redirect(path_of("work", resumed=params.task_id, queue=queue, question=question_id))
 
     async def question(self, request: PageRequest) -> Response:
-        """Show a non-blocking question and the form for answering it."""
+        """Show the answer form for a question that a worker asked without pausing its task."""
         check_query(request.fields, "as")
         question = await self._load_question(request)
         return await self._question_page(request, question, request.fields.get("as"), None)

@@ -100,7 +100,7 @@ def between(since: int, until: int, now: int, within: str = "") -> Period:
 
 
 def requested(fields: Mapping[str, str], now_us: int, default: str = "1d") -> Period:
-    """Return the period that the query parameters `within`, or `since` and `until`, select."""
+    """Parse the time period from the URL's query: either `?within=1d` or `?since=...&until=...`."""
     now = now_us // SECOND_US
     if fields.get("since") or fields.get("until"):
         if fields.get("within") or not (fields.get("since") and fields.get("until")):

@@ -1,4 +1,4 @@
-"""Prepare the web UI's list of workers' open questions, at `/work`."""
+"""Build the list of unanswered questions that the web UI shows at `/work`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Row(Struct, frozen=True):
     """One open question in the web UI's list of questions.
 
     Attributes:
-        park: Numbers the task's waits for input, such as 2 if this is its second wait. None if the task keeps
+        park: How many times the task has stopped for input, including this time. None if the task keeps
             running while the question is open.
         buttons: Set if the user can answer with one click, directly in the list.
     """

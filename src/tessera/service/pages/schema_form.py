@@ -68,7 +68,7 @@ class Field(Struct, frozen=True):
 
     @property
     def initial(self) -> str:
-        """The text that the input starts with."""
+        """The initial value of the form field."""
         return next(iter(self.prefilled), "")
 
     @property

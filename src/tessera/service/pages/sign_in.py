@@ -66,7 +66,10 @@ class SignIn:
         return self.show_form(request, "Your API key has expired or been revoked, so nothing was changed.")
 
     async def sign_in(self, request: PageRequest) -> Response:
-        """Start a session for the submitted API key or link, replacing the browser's current session."""
+        """Handle the sign-in form and start a session, replacing the browser's current session.
+
+        The form's `key` field holds either an API key or a sign-in link.
+        """
         guest = self._actions.cookie(request, _GUEST)
         request.session = None
         self._actions.check_form(request, self._actions.sessions.guest_token(guest or ""))

@@ -38,7 +38,7 @@ class Sorting:
         return FIGURES[self.column][1] if self.column in FIGURES else "attempts"
 
     def figure(self, series: Series | None) -> float | None:
-        """Return a row's value in the sorted column, such as its cost. `series` is the row's statistics."""
+        """Return the number to sort a worker or queue by, such as the total cost in `series`."""
         return None if series is None else getattr(series.totals, FIGURES[self.column][0])
 
     def apply(self, items: Iterable[Item], value: Callable[[Item], float | str | None]) -> list[Item]:

@@ -65,8 +65,8 @@ class SwarmPages(Handlers):
     async def card(self, request: PageRequest) -> Response:
         """Show the detail page of a task on the board.
 
-        A follow-up task, such as one that merges an agent's branch, has no page of its own. Its id shows the
-        task for which the agent wrote the branch.
+        A follow-up task, such as merging an agent's branch, has no page of its own. A request for a follow-up
+        task gets the original task's page.
         """
         check_query(request.fields)
         found = await self._details(request)

@@ -91,7 +91,7 @@ class Row(Struct):
 
 
 class Timeline:
-    """Rows on a shared time axis."""
+    """A Gantt chart of a task's attempts and steps, or of a workflow's tasks."""
 
     def __init__(self, rows: list[Row]) -> None:
         self.rows = rows
