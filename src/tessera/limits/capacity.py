@@ -74,8 +74,8 @@ class Capacity:
         """Load the queue's limits, and the current usage of the queue and of each task kind.
 
         Args:
-            claims: The usage of the cross-queue limits. Pass it only when claiming tasks, because it also
-                turns on database row locking.
+            claims: The usage of the cross-queue limits. If given, the caller is assumed to be claiming tasks,
+                so database rows are locked as they are read. Omit it for read-only use.
         """
         locking = claims is not None
         self.shared = claims or SharedResources(tx)
@@ -161,10 +161,10 @@ class Capacity:
         return self._hold(name, mark, NEVER_US, rank) if rank < group.head else None
 
     def last_admitted(self, uses: str) -> str:
-        """Return the sort key of the first task that is waiting to lock a resource in `uses`.
+        """Return the last queue position from which a task may take the resources in `uses`.
 
-        Tasks that sort after this key must wait their turn for those resources. If no task is waiting, return
-        `LAST`, which sorts after every key.
+        A task that is waiting to lock one of these resources must not be overtaken, so its position is the
+        cutoff. If no task is waiting, return `LAST`. Positions are strings from `reservations.rank`.
 
         This does not check whether the resources are free.
         """
@@ -176,8 +176,8 @@ class Capacity:
         """Return the earliest time at which a task may start, or 0 if it may start now.
 
         Args:
-            targets: The limits to check, in the format that `used_by` returns.
-            tried: What the usage would be if the tasks chosen so far had started. Overrides the real usage.
+            targets: The limits that apply to the task, as (access mode, limit key) pairs.
+            tried: Hypothetical usage to check instead of the real usage, for planning a batch of tasks.
         """
         latest = 0
         for mark, target in targets:
@@ -215,18 +215,16 @@ class Capacity:
         return Hold(name, USED_INSIDE if mark == INSIDE and until == NEVER_US else mark, until, after)
 
     def _may_skip(self, hold: Hold) -> bool:
-        """Return True if the tasks that `hold` blocks can be filtered out in SQL.
-
-        A pause on `src` blocks tasks that lock `src/api`, but not tasks that use `src/api` without a lock.
-        SQL cannot tell the two apart, so the result is False in that case.
-        """
+        """Return True if an SQL filter can select exactly the tasks that `hold` blocks."""
+        # `INSIDE` means that a paused resource, such as `src`, blocks the tasks that lock a part of it, such
+        # as `src/api`. The filter would also match tasks that only share `src/api`, which may still start.
         return hold.mark != INSIDE
 
 
 def used_by(uses: str) -> list[tuple[str, Target]]:
     """Decode a task's `uses` column into one (access mode, limit key) pair per resource.
 
-    The access mode is a character, such as `+` for shared use. Limits are looked up by (task kind, resource),
-    so the key for the resource `db` is `("", "db")`.
+    For example, shared use of `db` gives `("+", ("", "db"))`. A limit key is (task kind, resource). The kind
+    is empty because a resource's limit applies to every kind.
     """
     return [(mark, ("", name)) for mark, name in resources.marked(uses)]

@@ -146,21 +146,21 @@ def check_pause_length(caller: Caller, seconds: float) -> None:
 def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
     """Choose which tasks to pause when a worker releases `task` and asks for a pause.
 
-    Return a list of (kind, resource) pairs, in which the unused half is "":
+    Return a list of (kind, resource) pairs:
 
-    - If `resource` is given, pause the tasks that use it.
-    - Otherwise, pause the tasks that share a resource with `task`. Its exclusive locks are ignored.
-    - If `task` has no shared resources, pause the tasks of the same kind.
+    - `("", resource)`, if `resource` is given.
+    - Otherwise, `("", name)` for each resource that `task` uses in shared mode.
+    - `(task.kind, "")`, if `task` uses no resource in shared mode.
     """
     shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
     return [("", name) for name in shared] or [(task.kind, "")]
 
 
 def lock_for_release(tx: Transaction, task: TaskRow, targets: list[tuple[str, str]]) -> None:
-    """Take the database row locks for a release of `task` that also pauses other tasks.
+    """Lock the database rows needed to return `task` to its queue and pause resources.
 
-    `targets` is the result of `pause_targets`. Call this before reading the usage of those resources. Rows
-    are locked in the same order as during a claim, which avoids a deadlock on PostgreSQL.
+    `targets` lists what to pause, as (task kind, resource) pairs. Call this before reading the resources'
+    usage. Rows are locked in the same order as during a claim, which avoids a deadlock on PostgreSQL.
     """
     paused = {resource for _, resource in targets if resource}
     if paused and task.uses is not None:

@@ -105,10 +105,9 @@ class Reservations:
         self._first: dict[str, str] = {}  # by marked resource
 
     def note_claim(self, lanes: Collection[int]) -> None:
-        """Record that a worker is polling for the tasks in `lanes`.
+        """Record that a worker is polling `lanes`, so that their tasks keep their lock reservations.
 
-        A lane is a queue's tasks of one kind with the same allowed side effects. Tasks that no worker polls
-        for would never run, so they lose their place in line for locks.
+        A lane is a subdivision of a queue, by task kind and allowed side effects.
         """
         self._claimed.update(lane.lane for lane in self._requesting if lane.lane in lanes)
         if new := self._claimed - self._counting - self._paused:
@@ -130,17 +129,17 @@ class Reservations:
         If no task is waiting, return `LAST`, which sorts after every key. Call `read` first.
 
         Args:
-            mark: How the caller wants to use the resource. With `ALONE` (exclusively), waiting locks on
-                sub-resources such as `db/users` are also considered.
+            mark: The caller's access mode. If it is `ALONE` (exclusive), tasks that are waiting to lock a
+                part of the resource, such as `db/users` for `db`, count too.
         """
         return (
             min(self._first[conflict] for conflict in _conflicting(mark, name)) if self._requesting else LAST
         )
 
     def write(self) -> None:
-        """Save which kinds of task were just polled for, as recorded by `note_claim`.
+        """Renew the lock reservations of the tasks that a worker has just polled for.
 
-        A task that is waiting for a lock keeps its place in line only while workers keep polling for it.
+        Reservations expire unless renewed, so that a task with no worker cannot block other tasks forever.
         """
         due = self._tx.now + CLAIM_RECORD_US
         for lane in self._requesting:
@@ -210,8 +209,10 @@ def recheck(tx: Transaction, queue: int) -> None:
 def recheck_from(tx: Transaction, queue: int, other: int) -> None:
     """Schedule a recheck of the tasks in `queue` that are waiting for a lock.
 
-    Call this when the queue `other` pauses or resumes a resource that `queue` also uses. The recheck runs in
-    a later transaction, because updating both queues in one could deadlock on PostgreSQL.
+    Call this when the queue `other` pauses or resumes a resource that `queue` also uses. A paused task loses
+    its place in line for a lock, so the order may have changed.
+
+    The recheck runs in a later transaction, because updating both queues in one could deadlock on PostgreSQL.
     """
     tx.write("note_lane_claimed", queue=queue, resource=f"{LANE}queue {other}", due=tx.now)
     tx.alarm(queue, tx.now)
@@ -225,12 +226,11 @@ def _locks(task: Requesting) -> list[tuple[str, str]]:
 
 
 def _conflicting(mark: str, name: str) -> tuple[str, ...]:
-    """Return the keys under which to look up waiting locks that conflict with a use of `name`.
+    """Return the keys of the lock reservations that can block access to the resource `name`.
 
-    For the resource `src`, the keys are:
+    `mark` is the access mode. For the resource `src`, the keys are:
 
-    - `!src`, for tasks waiting to lock `src` itself.
-    - `/src`, for tasks waiting to lock a part of it, such as `src/api`. This key is included only if the
-      caller wants `src` exclusively (`mark` is `ALONE`).
+    - `!src`, a reservation of `src` itself. It blocks any access.
+    - `/src`, a reservation of a part, such as `src/api`. It blocks only exclusive access (`ALONE`).
     """
     return (ALONE + name, INSIDE + name) if mark == ALONE else (ALONE + name,)

@@ -94,7 +94,7 @@ class LimitRow(Row, frozen=True):
 
 
 class SharedLimitRow(Row, frozen=True):
-    """A limit on a resource that all queues share."""
+    """A resource's concurrency and rate limit, counted across all queues."""
 
     resource: str
     at_once: int | None

@@ -80,7 +80,7 @@ class SharedUsage:
         return self.limit.at_once is not None and self.leased >= self.limit.at_once
 
     def is_contended(self, queue: int) -> bool:
-        """Return True if another queue uses the resource, has paused it or waits for it."""
+        """Return True if any queue other than `queue` is using, pausing or waiting for this resource."""
         return bool({*self._users, *self.started_in, *(turn.queue for turn in self.turns)} - {queue})
 
     def opens_at(self, queue: int, mark: str, now: int) -> int:
@@ -151,8 +151,9 @@ class SharedResources:
         """Create an empty cache of the usage of cross-queue limits.
 
         Args:
-            require_current: A callback that raises `Overdue` if a queue has expired leases, which would
-                make a limit look full. Required when claiming tasks. Omit it for read-only use.
+            require_current: Called to make sure that a queue's usage is up to date. It raises `Overdue` if
+                expired leases are still being counted. Required when claiming tasks. Omit it for read-only
+                use.
         """
         self._tx = tx
         self._require_current = require_current

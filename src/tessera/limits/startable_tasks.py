@@ -44,7 +44,7 @@ class GroupUpdate(Struct, frozen=True):
     Attributes:
         turn: A timestamp for serving groups round-robin: when a task was taken from this group. None if no
             task was taken.
-        held: Identifies the resource that the group must now wait for, such as `db`. None if not blocked.
+        held: The resource that is holding the group back, such as `db`. None if the group is not blocked.
     """
 
     task_group: int
@@ -133,14 +133,15 @@ class Scan(Struct, frozen=True):
 
 
 class Reopening(Struct, frozen=True):
-    """SQL parameters for unblocking tasks that were waiting for a resource.
+    """SQL parameters for unblocking the task groups that were waiting for a resource.
+
+    A task group is a set of tasks with identical requirements.
 
     Attributes:
         key: Identifies the resource, such as `db`.
-        rank: If the tasks are waiting for a lock, the sort key of the last task to unblock.
-        lanes: Restricts the update to certain kinds of task, as a JSON array of row ids from the `lanes`
-            table. None means all tasks.
-        limit: The batch size. Tasks with identical requirements count as one.
+        rank: A queue position. Groups behind it stay blocked. Applies only when waiting for a lock.
+        lanes: An optional filter on the groups' `lane` column, as a JSON array.
+        limit: The maximum number of groups to unblock.
     """
 
     queue: int
@@ -155,12 +156,13 @@ class Reopening(Struct, frozen=True):
 
 
 class Closing(Struct, frozen=True):
-    """SQL parameters for marking tasks as blocked until a busy resource is free.
+    """SQL parameters for closing task groups, so that claims skip them while a resource is busy.
 
     Attributes:
-        key: Identifies the busy resource, such as `db`. Used later to unblock the tasks.
-        needle: A substring of the `uses` column that selects the tasks that need the resource.
-        after: A position in the queue, as a sort key. Tasks up to this position are not blocked.
+        key: Identifies the busy resource, such as `db`. Used later to reopen the groups.
+        needle: A substring of the `uses` column that selects the groups that need the resource.
+        after: The queue position of the task that has reserved the resource. Only groups behind it are
+            closed. Empty to close them all.
     """
 
     queue: int
@@ -316,7 +318,7 @@ class StartableTasks:
     def _next_held(self) -> Iterator[Reopening]:
         """Find the resources that have spare capacity again, and yield updates to unblock their tasks.
 
-        As a side effect, set each resource's `more` flag to whether it needs another check later.
+        This also updates each resource's `more` flag, which means that more tasks may still need unblocking.
         """
         for (_, name), usage in self._capacity.usages.items():
             if usage.more:
@@ -326,10 +328,10 @@ class StartableTasks:
                 yield from admitted
 
     def _watch_shared(self, filters: Filters) -> None:
-        """Load the usage of the cross-queue resources that tasks matching `filters` are waiting for.
+        """Check whether other queues have freed a resource that this queue's tasks are waiting for.
 
-        A queue is not updated when another queue frees one of these resources, so every claim has to check
-        whether they have become free.
+        Queues do not notify each other, so every claim has to check. Only tasks that match `filters` are
+        considered.
         """
         tx, capacity, queue = self._tx, self._capacity, self._queue.queue
         if capacity.opens_at([(TOGETHER, QUEUE)]):
@@ -359,10 +361,10 @@ class StartableTasks:
                     yield from self._admitted(name, usage, first, lanes)
 
     def _shared_waits(self) -> Iterator[tuple[list[str], list[str]]]:
-        """Yield `(blocking, needed)` for blocked tasks, as arguments for `SharedResources.wait`.
+        """Yield two lists of resource names for each group of blocked tasks.
 
-        `needed` names all the resources that a task needs. `blocking` names those that other queues have used
-        up, paused or are first in line for.
+        The first list has the resources that are unavailable because of other queues. The second has all the
+        resources that the tasks need. Pass both to `SharedResources.wait`.
         """
         if not self._shared.usages:
             return
@@ -411,14 +413,14 @@ class StartableTasks:
         return Scan(ordered, depth, not floors, cut, max(floors, default=-PRIORITY_MAX))
 
     def _group_number(self, task: TaskRow) -> int:
-        """Return the id of the group of similar tasks that contains `task`. The group must be loaded."""
+        """Return the id of the task group that contains `task`. `_free_groups` must have fetched it."""
         return self._group_of[task.lane, task.priority, task.uses or ""]
 
     def _free_groups(self, lanes: str, wanted: int) -> list[GroupRow]:
         """Return up to `wanted` task groups that are not blocked, in the order in which to serve them.
 
-        A group is a set of tasks that need the same resources. `lanes` selects which kinds of task to search,
-        in the JSON format that `_lanes` returns.
+        A group is a set of tasks that need the same resources. `lanes` filters on the groups' `lane` column,
+        and is a JSON array of ids.
         """
         capacity, limit = self._capacity, wanted
         while True:
@@ -474,10 +476,10 @@ class StartableTasks:
         return first
 
     def _lifted_holds(self, name: str, usage: Usage) -> Iterator[Hold]:
-        """Yield the `Hold`s on resource `name` that no longer apply, so their tasks can be unblocked.
+        """Yield a `Hold` (a reason for tasks to wait) for each wait on resource `name` that is over.
 
-        There is a separate `Hold` for each type of access. For example, shared use may be possible again
-        while an exclusive lock is not.
+        Each access mode is checked separately. For example, shared use may be possible again while an
+        exclusive lock is not.
         """
         for mark in (TOGETHER, ALONE, INSIDE, USED_INSIDE):
             if not usage.opens_at(mark, self._tx.now):
@@ -506,10 +508,10 @@ class StartableTasks:
         return self._tx.one("lanes_matching", queue=self._queue.queue, kinds=kinds, effects=effects).value
 
     def _lanes(self, filters: Filters) -> tuple[str, bool]:
-        """Return the ids of the lanes to search as a JSON array, and True if no lane was filtered out.
+        """Choose the lanes to take tasks from. Return `(JSON array of lane ids, is_whole_queue)`.
 
-        A lane is a queue's tasks of one kind with the same allowed side effects. Lanes must match `filters`,
-        and their kind must not be paused or at its limit.
+        A lane is a subdivision of a queue, by task kind and allowed side effects. A lane is chosen if it
+        matches `filters` and its kind is neither paused nor at its limit.
         """
         lanes, blocked = self._matching(*filters), self._capacity.blocked_kinds()
         if not blocked:
@@ -546,8 +548,7 @@ class StartableTasks:
     def _targets(self, task: TaskRow) -> list[tuple[str, Target]]:
         """List the limits that apply to `task`: those of its queue, its kind and its resources.
 
-        The list is in the format that `Capacity.opens_at` takes. For example, shared (`+`) use of the
-        resource `db` is `("+", ("", "db"))`.
+        Each entry is `(access mode, (task kind, resource))`. An empty kind or resource means "any".
         """
         own = [(TOGETHER, target) for target in (QUEUE, (task.kind, "")) if target in self._capacity.usages]
         return own + used_by(task.uses or "[]")
@@ -559,9 +560,9 @@ class StartableTasks:
             usages[target].start(mark, self._tx.now)
 
     def _round_robin(self, tasks: list[TaskRow]) -> list[TaskRow]:
-        """Sort tasks by priority.
+        """Sort tasks by priority, interleaving the task groups within each priority.
 
-        Within one priority, alternate between the groups of tasks that need different resources.
+        For example, tasks that need `db` alternate with tasks that need `gpu`.
         """
         places: Counter[int] = Counter()
         ordered = []

@@ -41,9 +41,9 @@ class ReadyTask(reservations.Requesting, Protocol):
 
 
 class Opened(Struct, frozen=True):
-    """SQL parameters for opening a task group, which lets workers find the group's tasks.
+    """SQL parameters for creating or unblocking a task group, so that its tasks can be claimed.
 
-    A group is the set of tasks that have the same values for all these fields except `created_at`.
+    The tasks of a group have the same queue, kind, priority, resources and allowed side effects.
     """
 
     queue: int
@@ -69,7 +69,7 @@ class Freed(Struct, frozen=True):
         leased: How many of the ended leases had shared access to the resource.
         alone: How many had exclusive access.
         inside: How many used a child resource, such as `src/api` for `src`.
-        limit: The batch size for unblocking. Tasks with identical requirements count as one.
+        limit: The maximum number of task groups to unblock.
     """
 
     queue: int
@@ -126,10 +126,10 @@ def added(tx: Transaction, new: Iterable[ReadyTask]) -> None:
 def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
     """Index newly ready tasks by the resources that they use, and reserve the locks that they need.
 
-    A task that uses a resource, such as `account:acme`, cannot be claimed until it is indexed. Other tasks
-    are ignored.
+    A task that uses a resource, such as `account:acme`, cannot be claimed until it is indexed.
 
-    Call this when a task becomes ready without a delay, and when such a task changes queue, kind or priority.
+    Call this whenever a task becomes claimable. Call it again if a claimable task's queue, kind or priority
+    changes.
     """
     opened: dict[tuple[object, ...], Opened] = {}
     for task in tasks:

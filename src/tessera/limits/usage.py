@@ -57,10 +57,10 @@ class Usage:
         return at if at or self.shared is None else self.shared.opens_at(self.row.queue, mark, now)
 
     def waits_for_other_queues(self, mark: str, now: int) -> bool:
-        """Return True if this queue's own limits allow a task to start, but other queues block it.
+        """Return True if this resource is available within this queue, but other queues block it.
 
-        For example, other queues may have used up a cross-queue limit on this resource. `mark` says how the
-        task uses the resource, such as `+` (shared) or `!` (exclusive).
+        For example, they may have used up its cross-queue limit. `mark` is the access mode, such as `+`
+        (shared) or `!` (exclusive).
         """
         return (
             self.shared is not None
@@ -106,7 +106,7 @@ class Usage:
     def recheck_at(self, instant: int) -> None:
         """Set a timer to recheck the blocked tasks at the time `instant`, unless one is due sooner.
 
-        `instant` can be any result of `opens_at`. The special values 0 and `NEVER_US` are ignored.
+        Does nothing if `instant` is 0 or `NEVER_US`.
         """
         if 0 < instant < NEVER_US and (self.due is None or instant < self.due):
             self.due = instant
@@ -131,8 +131,7 @@ class Usage:
     def after(self) -> LimitStateRow:
         """Return the `limit_states` row to save, with the updated counters.
 
-        For a limit on a whole queue or a task kind, `leased` is saved as 0, because those leases are counted
-        with a query when needed.
+        The `leased` column is maintained only for resources. For a queue or a task kind it is always 0.
         """
         counted = not self.row.resource
         started = json_text(self.starts) if self.starts else "[]"

@@ -59,12 +59,11 @@ def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[st
 
 
 def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
-    """Count the ready tasks in `lanes` and `groups`, up to `HELD_BACK_COUNTED_MAX`.
+    """Count the ready tasks in parts of a queue, stopping at `HELD_BACK_COUNTED_MAX`.
 
     Args:
-        lanes: Row ids from the `lanes` table. All their tasks are counted.
-        groups: (task group id, sort key) pairs. A group may be only partly blocked, so counting starts
-            after the task position that the sort key gives.
+        lanes: Ids from the `lanes` table, which divides a queue by task kind and allowed side effects.
+        groups: (task group id, queue position) pairs. Only the group's tasks behind that position count.
     """
     bound = HELD_BACK_COUNTED_MAX
     count: int = tx.one(

@@ -64,7 +64,7 @@ class Lineages:
         In order of preference, the current task is:
 
         1. The task that is still unfinished.
-        2. A successful task that only cancelled tasks follow.
+        2. The last task that was not cancelled, if it succeeded.
         3. The newest task.
         """
         members = self.members(serial)
@@ -135,7 +135,10 @@ def current(tx: Transaction, task: TaskRow) -> TaskRow:
 
 
 def history(tx: Transaction, task: TaskRow) -> list[int]:
-    """Return the serials (row numbers) of a task and of all the tasks that it replaced through requeues."""
+    """Return the serials (row numbers) of a task and its predecessors.
+
+    Requeuing a task creates a new task, and the old task becomes its predecessor.
+    """
     if task.requeued_from is None:
         return [task.serial]
     return [serial for serial in Lineages(tx, [task.serial]).serials(task.serial) if serial <= task.serial]

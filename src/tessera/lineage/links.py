@@ -20,7 +20,7 @@ from tessera.storage.port import Transaction
 
 
 class Prerequisite(Struct, frozen=True):
-    """A task that a failed task waited for (a child or a dependency), as will its replacement."""
+    """A child or dependency of a task that is being requeued."""
 
     task: TaskRow
     is_child: bool
@@ -67,9 +67,9 @@ class Links:
         return self.rows[self.lineages.current(serial)]
 
     def prerequisites(self, task: TaskRow) -> list[Prerequisite]:
-        """Return the children and dependencies of `task`, which must have ended.
+        """Return the children and dependencies of a finished task.
 
-        Any that failed and were requeued appear in the list as their current replacements.
+        If one of them failed and was requeued, its current replacement is returned instead.
         """
         found: dict[int, Prerequisite] = {}
         for link in self._links[task.serial]:

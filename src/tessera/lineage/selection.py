@@ -31,11 +31,11 @@ _INPUTS_REMOVED: Final = (
 
 
 class Selected(Struct, frozen=True):
-    """One task to requeue, and its replacement.
+    """One task to requeue, and the new task that will replace it.
 
     Attributes:
-        task_id: The id to report to the caller.
-        source: The row to copy. If the task was requeued before, this is its current replacement.
+        task_id: The id of the task that was selected.
+        source: The row to copy: the selected task, or its latest copy if it was requeued before.
         new: The task to create.
     """
 
@@ -110,7 +110,7 @@ class Selection:
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
         """Add a finished task to the set of tasks to requeue.
 
-        If the task was requeued before, the new task from that requeue must have finished too.
+        Call this only if `self.current(task)`, the task's latest copy, has finished.
 
         Raises:
             TesseraError: The caller may not start the task, data that the task needs is gone, or another
@@ -154,10 +154,10 @@ class Selection:
                     todo.append(lineages.origin(row.serial))
 
     def add_needed_children(self) -> None:
-        """Extend the requeue to the children that must run again along with their parent.
+        """Also select the children that must run again when their parent is requeued.
 
-        Children that were cancelled together with the parent are always included. If the parent's error
-        blames its children, all its dead and cancelled children are included.
+        - If the parent died because children failed, select all its dead and cancelled children.
+        - If the parent was cancelled, select the children that were cancelled with it.
         """
         parents = list(self.selected.values())
         while parents:
@@ -179,10 +179,13 @@ class Selection:
             ]
 
     def warnings(self) -> dict[str, str]:
-        """Warn about tasks that miss the output of a failed child or dependency despite the requeue.
+        """Return warnings about requeuing the selected tasks, keyed by task id.
 
-        For example, a requeued task may depend on a failed task that is not being requeued. Return the
-        warnings by task id.
+        There are two cases:
+
+        - A selected task needs the result of a failed task that is not selected.
+        - Another task needed a selected task's result, but has stopped waiting and will not get the new
+          result.
         """
         return self._without_prerequisite() | self._left_behind()
 

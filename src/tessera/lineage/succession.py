@@ -59,8 +59,8 @@ class Succession:
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
         """Create a replacement for each requeued task, and link it into the workflow in its place.
 
-        Each replacement gets a `requeued` event. `event_data` is added to the events of the tasks that have
-        `Selected.is_listed` set.
+        Each replacement gets a `requeued` event that includes `event_data`. The data is omitted for a child
+        that is requeued only because it was cancelled with its parent.
         """
         if not self._new:
             return

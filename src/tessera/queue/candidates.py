@@ -38,7 +38,7 @@ class LimitCapacity(Struct):
         """Return up to `limit` tasks that may start now, given the queue's limits and locks.
 
         Args:
-            demand: How many tasks to prefetch, for later claims in the same transaction too.
+            demand: How many tasks to prefetch. Later claims in the same transaction use the extra tasks.
             single: True if the whole transaction claims just one task, which allows a fast path.
         """
         startable = self._by_queue.get(queue.queue)

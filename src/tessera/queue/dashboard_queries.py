@@ -178,7 +178,10 @@ def story(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskPageRe
 
 
 def _is_intact(result: Result) -> bool:
-    """Return True if a result matches its receipt's hash, or if retention removed its output."""
+    """Return False if a result does not match the hash in its receipt.
+
+    A result whose output was deleted by the retention policy cannot be checked, and counts as intact.
+    """
     error = None if result.error is None else result.error.encode()
     return result.error == stored_results.REMOVED or stored_results.is_intact(
         result.task_id, result.fencing_token, result.ok, bytes(result.output), error, result.sha256

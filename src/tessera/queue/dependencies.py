@@ -18,7 +18,7 @@ from tessera.storage.port import Transaction
 
 
 class Waiter(Struct, frozen=True):
-    """A waiting task, and how many of its children and dependencies end in this transaction."""
+    """A waiting task, with counts of its children and dependencies that are now finishing."""
 
     task: TaskRow
     children: int

@@ -1,4 +1,4 @@
-"""Find events by time or by sequence number in the event log, which has no index on time."""
+"""Find events in the event log by sequence number, or by time using a binary search."""
 
 from __future__ import annotations
 

@@ -80,8 +80,8 @@ def instructions_for(
 ) -> tuple[list[Instructions], list[ShownRow]]:
     """Return the queue instructions to send to `worker`, and the rows that record their delivery.
 
-    To save space, `text` is None in instructions that the worker received before `since`, the start of this
-    lease. A retried claim therefore gets the same text as the original claim.
+    To save space, `text` is None in instructions that the worker already received with an earlier lease.
+    `since` is the start time of the current lease.
     """
     rows = all_instructions(tx, queue, task.kind)
     if not rows:
@@ -92,6 +92,7 @@ def instructions_for(
     delivered, new = [], []
     for row in rows:
         before = shown.get(row.kind or "")
+        # A delivery during this lease does not count: the response may have been lost and the claim retried.
         if before is not None and before.version == row.version and before.shown_at < since:
             row = structs.replace(row, text=None)
         else:
@@ -157,11 +158,7 @@ def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
 
 
 def question(row: QuestionRow) -> Question:
-    """Convert a question row to its API model.
-
-    An answer that resumes a waiting task is stored with the task, and is copied from there. A timeout does
-    not count as an answer.
-    """
+    """Convert a question row to its API model, including the answer if there is one."""
     answer, author, at, timed_out = row.answer, row.answered_by, row.answered_at, False
     if answer is None and row.park_input is not None:
         timed_out = at is None and row.park_input == TIMED_OUT

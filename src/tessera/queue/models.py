@@ -143,8 +143,8 @@ class DefineSharedLimit(Model, frozen=True):
 
     Null means unlimited. If `resource` ends in `*`, each resource with that prefix is limited separately.
 
-    This also makes `pause_starts` on the resource apply to all queues. If that is all you need, leave both
-    limits null.
+    Once a resource has such a limit, pausing the resource in one queue (with `pause_starts`) pauses it in
+    every queue. To get only this effect, leave both limits null.
     """
 
     resource: ResourceOrAll
@@ -733,8 +733,8 @@ class SubmittedAndClaimed(Answer, frozen=True):
 
     Each result is either a receipt or an error (a problem details object).
 
-    If `leases` is empty, call `claim_batch` after `retry_after_seconds`. A delay of 0 means that the claim
-    was skipped or failed, in which case `claim_batch` returns the tasks or the error.
+    If `leases` is empty, wait `retry_after_seconds` and then ask for tasks with `claim_batch`. A delay of 0
+    means that the claim was skipped or failed. This response does not include the claim's error.
     """
 
     results: list[Receipt | dict[str, Any]]

@@ -59,7 +59,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
 def _open_question(tx: Transaction, caller: Caller, task: TaskRow, text: str, schema: str) -> str | None:
     """Return the id of an identical, unanswered question from the same caller, or None.
 
-    Only questions asked with `ask` can match. Questions from an earlier `park` call are ignored.
+    Only questions that were asked without pausing the task can match.
     """
     serials = json_text([task.serial])
     newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)

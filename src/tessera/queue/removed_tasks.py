@@ -61,9 +61,10 @@ def key_hash(task_id: str, fencing_token: int, idempotency_key: str | None) -> s
 
 
 def taken_hashes(tx: Transaction, hashes: Sequence[str]) -> set[str]:
-    """Return the subset of `hashes` that belong to the idempotency keys of deleted tasks.
+    """Return those of `hashes` that are already stored for deleted tasks.
 
-    These hashes are kept so that a worker's retried `submit` request is still recognized as a duplicate.
+    Each is the hash of a `submit` request's idempotency key. The hashes outlive their tasks, so that a late
+    retry is still recognized as a duplicate.
     """
     if not hashes or not _has_removals(tx):
         return set()
@@ -91,7 +92,10 @@ def visible(tx: Transaction, caller: Caller, task_id: str) -> list[RemovedTask]:
 
 
 def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
-    """Return the queue and final state of each task in `task_ids` that the retention policy deleted."""
+    """Look up deleted tasks by id, and return the queue and final state of each.
+
+    Ids that the retention policy has not deleted are left out.
+    """
     return {
         task_id: NamedTask(
             0, task_id, rows[-1].queue, rows[-1].state, rows[-1].queue_name, rows[-1].workspace_id
@@ -101,7 +105,7 @@ def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
 
 
 def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
-    """Find the results of deleted tasks by idempotency key. Return a map from each key to its result."""
+    """Look up the receipts that remain of deleted tasks. Return them by idempotency key."""
     if not keys or not _has_removals(tx):
         return {}
     rows: list[RemovedTask] = tx.all("removed_tasks_keyed", keys=key_lookups(keys))
@@ -124,14 +128,14 @@ def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
 
 
 def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
-    """Raise `StaleLease` if the retention policy has deleted the task, so no lease on it can be live."""
+    """Raise `StaleLease` if the retention policy has deleted the task."""
     if rows := visible(tx, caller, task_id):
         grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
         raise StaleLease(removal_message(rows[-1]))
 
 
 def key_lookups(keys: Sequence[str]) -> str:
-    """Encode idempotency keys as a JSON query parameter, for finding the deleted tasks that used them."""
+    """Encode idempotency keys as a JSON array, for the SQL query that looks up deleted tasks."""
     entries = []
     for key in keys:
         task_id, _, token = key.rpartition(":")

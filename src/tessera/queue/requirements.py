@@ -46,7 +46,7 @@ def numbered(tx: Transaction, wanted: Iterable[Wanted]) -> tuple[dict[Wanted, in
 def inherited(
     tx: Transaction, parent: TaskRow, children: list[NewTask]
 ) -> tuple[list[NewTask], list[RequirementRow]]:
-    """Give `children` the role and capabilities that an agent needs to claim `parent`.
+    """Make `children` require the same agent role and capabilities as `parent`.
 
     Return the updated children, and any new `requirements` rows that the caller must insert. These rows are
     stored per queue, so a child in another queue may need a new one.

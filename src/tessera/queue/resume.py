@@ -28,8 +28,8 @@ def resume(tx: Transaction, runtime: Runtime, caller: Caller, request: Resume) -
     task = resumable_task(tx, caller, request.task_id)
     if request.park is not None and request.park != task.parks:
         raise InvalidState(
-            f"park: the request answers question {request.park} (its `park` field), but the task is now "
-            f"waiting on question {task.parks}: read the current question and answer that"
+            f"park: {request.park} does not match the number of times that the task has stopped for input "
+            f"({task.parks}), so the answer may be out of date: read and answer the current question"
         )
     resumption = stored_questions.resumption(tx, runtime, caller, task, document)
     view = tasks.view(tx, caller, resumption.after)

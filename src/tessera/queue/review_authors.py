@@ -94,8 +94,8 @@ def _authors(
 ) -> Iterator[tuple[str | None, str | None]]:
     """Yield the (API key id, worker name) that submitted each completed task in `task_ids`.
 
-    Both come from the task's `submitted` event. If that event has been deleted, yield the key that put
-    `parked` up for code review instead, with no worker name.
+    `parked` is the task that is waiting for a review of their work. If a submitter is no longer in the event
+    log, the API key that requested the review is yielded instead, with no worker name.
     """
     last = tx.one("last_seq").value or 0
     for task in tasks.tasks_by_id(tx, task_ids).values():

@@ -58,7 +58,7 @@ class HealthRow(CountsRow, frozen=True):
 
 
 class TaskRow(Row, frozen=True):
-    """A task's row, including its kind, its allowed side effects and its lease if it has one."""
+    """A task's database row, including its lease if it has one."""
 
     serial: int
     revision: int
@@ -172,9 +172,9 @@ class Descendant(Row, frozen=True):
 
 
 class HeldBack(Row, frozen=True):
-    """A waiting task, and how many of its children and dependencies have just finished.
+    """A waiting task, with counts of its children and dependencies among the queried tasks.
 
-    The task may still be waiting for others.
+    The task may also be waiting for other tasks.
     """
 
     serial: int
@@ -345,7 +345,7 @@ class EventMark(Row, frozen=True):
 
 
 class RequirementRow(Row, frozen=True):
-    """The role and capabilities that an agent needs to claim certain tasks of a queue."""
+    """The role and capabilities that an agent needs to claim a task. Many tasks can share one row."""
 
     requirement: int
     queue: int
@@ -374,7 +374,7 @@ class RemovedTask(LeafRow, frozen=True):
     There is one row for each result that a worker submitted. A task with no results has one row, with its
     final state.
 
-    `found_by` is set only by lookups by idempotency key, and holds the hash of the matching key.
+    If the row was looked up by idempotency key, `found_by` holds that key's hash.
     """
 
     removed_on: int

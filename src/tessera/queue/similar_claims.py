@@ -7,7 +7,7 @@ from tessera.queue.models import Claim, ClaimBatch, SubmitAndClaim
 
 
 def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
-    """Return a value for grouping claims. Two claims with the same value can receive the same tasks."""
+    """Return a key for grouping claim requests. Requests with equal keys compete for the same tasks."""
     return (
         caller.key_id,
         request.queue,

@@ -160,5 +160,7 @@ def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: 
     if parent_queue.workspace_id is None:
         return
     if kind != LITE:
-        raise InvalidRequest(f"{place}.kind: must be `{LITE}`, because this queue belongs to a workspace")
+        raise InvalidRequest(
+            f"{place}.kind: must be `{LITE}`, the only task kind allowed in a multi-tenant (workspace) queue"
+        )
     brief_details.of_brief(brief, place)

@@ -31,8 +31,8 @@ Claims = list[tuple[Caller, ClaimBatch]]
 class BehindWaitingClaims(SubmitAndClaim, frozen=True):
     """A request to submit results and claim tasks, made while other workers are waiting for a task.
 
-    The waiting workers come first. If saving the results could make new tasks ready, this request claims
-    nothing.
+    Saving a result can unblock other tasks, and the waiting workers should get those first. If that could
+    happen, this request only submits and does not claim.
     """
 
 

@@ -130,7 +130,7 @@ def visible_queues(tx: Transaction, caller: Caller) -> list[QueueRow]:
 
 
 def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
-    """Return the row of the queue that `task` is in. An LLM call record is accepted too."""
+    """Return the row of the queue that a task or an LLM call (`JobRow`) belongs to."""
     return tx.one("queue_numbered", queue=task.queue)
 
 
@@ -146,7 +146,10 @@ def covered(tx: Transaction, caller: Caller, queue: str | None) -> str | None:
 
 
 def all_covered(tx: Transaction, caller: Caller) -> str | None:
-    """Return the ids of the queues that the caller can access, as a JSON array, or None for all."""
+    """Return the ids of the queues that the caller can access, as a JSON array.
+
+    Return None if the caller is an admin with access to every queue.
+    """
     if caller.queues is None and caller.admin:
         return None
     return json_text([row.queue for row in visible_queues(tx, caller) if grants.sees_queue(caller, row.name)])

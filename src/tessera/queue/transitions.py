@@ -98,8 +98,8 @@ def leased(
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """Extend a lease after a heartbeat. Only the expiry time changes.
 
-    The new expiry time comes from the queue's heartbeat settings. In multi-tenant queues, agents can request
-    long leases, so a heartbeat there never shortens the lease.
+    The new expiry time is computed from now, using the queue's heartbeat settings. In a multi-tenant queue,
+    an agent may have requested a lease that ends later than that. Such a lease is left unchanged.
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None
@@ -128,7 +128,8 @@ def renewed(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
 def won(task: TaskRow, now: int, agent_id: str, key_id: str | None, lease_seconds: int) -> TaskRow:
     """Return `task` as leased to `agent_id`, the agent that won the bidding for it.
 
-    Bidding is an alternative to an ordinary claim, in which a public, ordered log decides who gets the task.
+    Bidding is an alternative to an ordinary claim. Agents post bids to a public, ordered log, which decides
+    who gets the task.
     """
     until = now + lease_seconds * SECOND_US
     return replace(
@@ -235,7 +236,10 @@ def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
 
 
 def started(task: TaskRow, now: int) -> TaskRow:
-    """Make a task ready, unless it must still wait for an unfinished child or dependency."""
+    """Return `task` as ready to be claimed, for example after its wait for input has ended.
+
+    If a child or dependency is still unfinished, the task waits for that instead.
+    """
     if (reason := _wait_reason(task)) is not None:
         return replace(_with_state(task, now, WAITING), wait_reason=reason)
     due = None if task.not_before is None else _if_future(task.not_before, now)

@@ -27,7 +27,7 @@ class ScheduleRow(Row, frozen=True):
 
 
 class SlotClock(Row, frozen=True):
-    """When any of a set of schedules is next due (`next_at`), and when one last ran (`settled_at`)."""
+    """The earliest due time (`next_at`) and latest run (`settled_at`) among a set of schedules."""
 
     next_at: int | None
     settled_at: int | None

@@ -105,10 +105,9 @@ def _slots(times: Times, after: int) -> Iterator[int]:
 
 
 def _start_of_last(times: Times, until: int, most: int) -> int:
-    """Step back from `until` by at least `most` scheduled times, and return the resulting timestamp.
+    """Return a timestamp early enough to cover the schedule's last `most` runs before `until`.
 
-    This gives a starting point for listing a schedule's most recent runs. For a cron expression, the result
-    is one extra day earlier, to allow for daylight saving changes.
+    For a cron expression, the result includes a day's margin for daylight saving changes.
     """
     if times.every_seconds is not None:
         return until - (most + 1) * times.every_seconds * SECOND_US

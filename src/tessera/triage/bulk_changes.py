@@ -204,12 +204,11 @@ def _may_cancel(caller: Caller, row: TaskRow) -> None:
 def _started(tx: Transaction, rows: Sequence[TaskRow]) -> dict[str, str]:
     """Find the tasks that have started. Map each task's id to a reason, such as "a worker has claimed it".
 
-    A task also counts as started if one of its unfinished descendants has been claimed. A requeued parent can
-    have such descendants before it has run itself.
+    A task also counts as started if one of its unfinished descendants has been claimed.
     """
     started = {row.task_id: "a worker has claimed it" for row in rows if row.attempts}
     for row in rows:
-        if row.pending_children and not row.attempts:
+        if row.pending_children and not row.attempts:  # a requeued parent has children before its first run
             descendants = tasks.numbered(
                 tx, (child.serial for child in tx.all("unfinished_under", serial=row.serial))
             )

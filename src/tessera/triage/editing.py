@@ -34,7 +34,7 @@ FIELDS: Final = ("queue", "priority", "delay_seconds", "cancel_after_seconds", "
 class Edit(Struct, frozen=True):
     """A task's row before and after an edit.
 
-    `brief` and `title` hold the new values if the edit changes them.
+    If the edit changes the task's input or title, `brief` and `title` hold the new values.
     """
 
     before: TaskRow

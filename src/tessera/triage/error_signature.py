@@ -93,11 +93,7 @@ def _general(text: str) -> str:
 
 
 def _without_ids(text: str) -> str:
-    """Replace each id or hash in `text` with 0.
-
-    A later step masks all numbers. A hash then gets the same mask whether it has letters (`4f2a9c1`) or only
-    digits (`4829171`).
-    """
+    """Replace each id or hash in `text` with 0, so that it is later masked like any other number."""
     return _IDS.sub(lambda found: "0" if not found["word"] or _is_random(found[0]) else found[0], text)
 
 

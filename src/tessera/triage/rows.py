@@ -30,8 +30,8 @@ class DoneInMinute(Row, frozen=True):
 class DeadTask(Row, frozen=True):
     """A dead task.
 
-    `related` is the row number of a task that a requeue links to this one: its predecessor if it has one,
-    otherwise its replacement. It is None if there is neither.
+    If this task was created by a requeue, `related` is the row number of the task that it replaced. Otherwise
+    `related` is the row number of this task's own replacement, or None.
     """
 
     serial: int
@@ -44,7 +44,7 @@ class DeadTask(Row, frozen=True):
 
 
 class HandledDead(Row, frozen=True):
-    """A dead task that may no longer need attention, because it was dismissed or involved in a requeue.
+    """A dead task that was dismissed, was requeued, or is itself the replacement of a requeued task.
 
     Attributes:
         name: The name of the task's queue.
