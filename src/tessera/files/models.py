@@ -148,7 +148,10 @@ class ObjectMeta(Answer, frozen=True):
 
 
 class Objects(Answer, frozen=True):
-    """A page of objects at their latest versions. `next` is the cursor for the next page, or null."""
+    """A page of objects (versioned files in a bucket), with the latest version of each.
+
+    `next` is the cursor for the next page, or null.
+    """
 
     objects: list[ObjectMeta]
     next: str | None

@@ -77,8 +77,8 @@ def _upload(publish: Guarded, make_request: Callable[[Staged], Any], sha256: str
 class Upload:
     """An upload in progress, with its chunk count, size and running hash.
 
-    The constructor takes a function that builds the transaction step for one chunk. That step must check the
-    user's permission and store the chunk.
+    `stage_step` takes a chunk and returns the write operation that stores it. That operation must also check
+    the user's permission.
     """
 
     def __init__(self, stage_step: Callable[[blobs.Chunk], VerbStep]) -> None:

@@ -159,7 +159,7 @@ def publish(tx: Transaction, caller: Caller, prepared: Publication, *, stands_al
 def sweep(tx: Transaction, runtime: Runtime) -> int:
     """Delete a few chunks of an expired upload, as part of background maintenance.
 
-    Returns the number of tasks changed, which is always 0.
+    Always returns 0. Maintenance functions return how many tasks they changed, and this one changes none.
     """
     upload: UploadRow | None = tx.one("upload_left_behind", now=tx.now)
     if upload is None:

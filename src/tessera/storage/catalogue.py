@@ -199,7 +199,7 @@ def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Bloc
 
 
 def _row_type(feature: str, name: str) -> type[Row]:
-    """Find the row class `name`, trying the subpackage `feature`, then `core`, then all others."""
+    """Find the row class `name` in any subpackage's `rows.py`, preferring the subpackage `feature`."""
     for directory in (feature, "core", *FEATURES):
         found = getattr(import_module(f"tessera.{directory.replace('/', '.')}.rows"), name, None)
         if isinstance(found, type) and issubclass(found, Row):

@@ -61,9 +61,9 @@ def abandon(connection: apsw.Connection) -> None:
 def forbid_reopen(path: str, *connections: object) -> None:
     """In a forked child, refuse to open the store at `path` again, and never close `connections`.
 
-    Call this if another thread was using the connections during the fork. The child must leave them open,
-    because closing them would harm the parent. But open inherited connections break SQLite's file locking, so
-    a new connection would be unsafe.
+    Call this if another thread was using `connections` during the fork. Closing them would harm the parent.
+    While they stay open, SQLite's file locking does not work in the child, so a new connection would be
+    unsafe.
     """
     keep_alive(*connections)
     if (file := identity(path)) is not None:

@@ -128,5 +128,8 @@ class RemoteTransaction(PendingTransaction):
     nothing_due_before = alarm
 
     def quiet(self, queue: int) -> bool:
-        """Return True if this operation has opted out of checking `queue` for expired leases and retries."""
+        """Return True if `skip_overdue()` was called for `queue` during this operation.
+
+        The operation then skips its usual check of the queue for expired leases and due retries.
+        """
         return queue in self.passed_over

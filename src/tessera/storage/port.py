@@ -252,8 +252,8 @@ class Overdue(Exception):
     Construct it with one or more functions that do the processing. The engine calls them in order and then
     reruns the operation. Their changes are kept even if the operation fails.
 
-    An operation may raise this only before its first write. After a rollback, the engine may skip the
-    remaining functions. Each function must cope with having nothing left to do.
+    An operation may raise this only before its first write. A function may find nothing left to do. If the
+    database transaction is aborted partway through, the remaining functions may never be called.
     """
 
     def __init__(self, settle: OverdueStep, *more: OverdueStep) -> None:

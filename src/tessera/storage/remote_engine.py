@@ -39,7 +39,7 @@ class Backend(Protocol):
         """Run the queued jobs and deliver their outcomes, then stop the writer threads."""
 
     def close(self) -> None:
-        """Close the remaining threads and connections."""
+        """Stop all background threads and close the database connections."""
 
 
 class _BaseEngine:
@@ -97,7 +97,7 @@ class RemoteEngine(_BaseEngine):
         self._backend.add(job)
 
     def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
-        """Return an object with which code on the event loop `loop` runs this engine's operations."""
+        """Return an adapter for running this engine's operations from the event loop `loop`."""
         return RemoteLoopWrites(self, loop)
 
     def watch(self, callback: Callable[[CommitSummary], None]) -> None:

@@ -215,9 +215,9 @@ def _check_clock(times: TimeFigures) -> Iterator[Advice]:
 
 
 def late(times: TimeFigures) -> Iterator[Advice]:
-    """Report each queue's expired leases and due tasks that have not been processed yet.
+    """Report each queue's overdue state changes, such as expired leases that have not been ended.
 
-    Also reports whether the reaper, the background job that processes them, is keeping up.
+    Also reports whether the reaper, the background job that makes these changes, is keeping up.
     """
     ago = times.reaped_seconds_ago
     last_run = "has never run" if ago is None else f"last ran {int(ago)} s ago"

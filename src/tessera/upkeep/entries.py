@@ -117,7 +117,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
 
 
 class ResultEntry(Model, frozen=True, tag="result"):
-    """One submitted result of a task, with its receipt in `sha256`."""
+    """One submitted result of a task. `sha256` is its receipt, the hash that proves what was submitted."""
 
     task_id: KnownId
     idempotency_key: str
@@ -312,7 +312,10 @@ class RemovedEntry(Model, frozen=True, tag="removed"):
 
 
 class CostEntry(Model, frozen=True, tag="cost"):
-    """What one worker spent on one model in one day, for tasks that retention has since removed."""
+    """One worker's LLM costs for one model and one day.
+
+    Covers only old tasks that have been deleted from the store.
+    """
 
     queue: Name
     day: str
@@ -338,7 +341,10 @@ class InstructionsEntry(Model, frozen=True, tag="instructions"):
 
 
 class PauseEntry(Model, frozen=True, tag="pause"):
-    """A timed pause that holds back a queue's tasks, or only those of one `kind` or `resource`."""
+    """A pause that keeps a queue's tasks from starting before the time `until`.
+
+    If `kind` or `resource` is set, only matching tasks are paused.
+    """
 
     queue: Name
     kind: Name | None
@@ -348,7 +354,10 @@ class PauseEntry(Model, frozen=True, tag="pause"):
 
 
 class ScheduleEntry(Model, frozen=True, tag="schedule"):
-    """An exported schedule. All runs that were due by `settled_at` have been handled."""
+    """An exported schedule.
+
+    `settled_at` is the time up to which the schedule's due runs have been handled.
+    """
 
     name: Name
     task: Document
@@ -443,10 +452,10 @@ def conflict_name(entry: Sequenced) -> str:
 
 
 def references(entry: Entry) -> set[str]:
-    """Return the ids that an export entry mentions, so that an import can check them for clashes.
+    """Return the names of the things that an export entry refers to, so an import can detect clashes.
 
-    For a task or its data, these are task ids. A record, feed item or object has just one id, such as `feed
-    findings` or `object reports/a.pdf`.
+    Most entries refer to tasks, which are named by their ids. Other data gets a label: for example, every
+    item of the feed "findings" gives `{"feed findings"}`.
     """
     if isinstance(entry, Sequenced):
         return {conflict_name(entry)}

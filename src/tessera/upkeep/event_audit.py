@@ -4,8 +4,8 @@ One event does not always determine a task's state. For example, a new task may 
 therefore tracks a set of possible states for each task.
 
 Retention may have removed events, and the store counts how many. The gaps in the sequence numbers must add up
-to that count. If a task's first event was removed, its remaining transitions are checked, but its counters
-are not.
+to that count. If a task's first event was removed, its remaining transitions are checked, but its numbers of
+attempts and failures are not.
 """
 
 from __future__ import annotations

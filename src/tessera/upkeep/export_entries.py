@@ -270,7 +270,7 @@ class _Reader:
             store, key, version = rows[-1].store, rows[-1].key, rows[-1].version
 
     def pauses(self) -> Pages:
-        """Yield the timed pauses that are still in effect, grouped by queue."""
+        """Yield an entry for each temporary pause of a queue's tasks that is still in effect, by queue."""
         numbers = [number for number in self._names if number > cursor_number(self._request.after)]
         rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
         for queue, group in groupby(rows, lambda row: row.queue):

@@ -49,7 +49,7 @@ def feeds(tx: Transaction, after: str) -> Pages:
 
 
 def buckets(tx: Transaction, after: str) -> Pages:
-    """Yield the buckets, except for built-in ones that have not been changed."""
+    """Yield the buckets (named containers for files), except for unchanged built-in ones."""
     while rows := tx.all("buckets_page", after=after, limit=_ROWS_PER_READ):
         for row in rows:
             if row.name not in BUILT_IN_BUCKETS:

@@ -90,8 +90,8 @@ class Feeds:
     def _advance(self, entry: ItemEntry | FeedHeadEntry, unused_up_to: int) -> None:
         """Move a feed's latest item number forward to `entry.cursor`.
 
-        Item numbers can have gaps. If a feed at 5 gets item 9, pass `unused_up_to=8`. The gap is recorded, so
-        that `tessera verify` does not report missing items.
+        Any skipped numbers up to `unused_up_to` are recorded as a gap, so that `tessera verify` does not
+        report them as missing items.
         """
         feed = self._feeds[entry.feed]
         if (entry.cursor - 1 if entry.follows is UNSET else entry.follows) not in (feed.last, feed.head):
@@ -106,7 +106,8 @@ class Feeds:
     def close(self) -> None:
         """Finish a batch of imported feed items. Call this once all have been added.
 
-        For each changed feed, this plans an update of its latest item number and an event for its readers.
+        Adds two writes to the batch for each changed feed: the feed's latest item number, and a
+        `feed_published` event.
         """
         plan = self._plan
         for name, feed in self._feeds.items():

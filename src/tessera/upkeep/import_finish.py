@@ -27,15 +27,14 @@ from tessera.upkeep.rows import PendingLink
 def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
     """Add the next step of finishing an import to `plan`. Return True if another call is needed.
 
-    Queues are paused during an import. Finishing creates postponed links between tasks, makes unblocked tasks
-    ready, and unpauses the queues.
+    The steps are to link the imported tasks to each other, make unblocked tasks ready, and unpause the queues
+    that the import paused.
 
     Args:
         plan: The pending writes of the current batch.
         names: The queues to finish, or None for all.
-        to_hold: Queues to treat as paused by the import, although the pause is not written yet.
-        is_busy: True if this batch also imports entries. Links and unblocked tasks then wait for the next
-            call.
+        to_hold: Queues that this batch is about to pause.
+        is_busy: True if this batch also imports entries. The first two steps then need a later call.
     """
     tx = plan.tx
     queues = plan.covered(names)

@@ -96,7 +96,7 @@ class Plan:
         grants.require_queue_access(self.caller, name)
         if queue.workspace_id is not None:
             raise LeftOut(
-                f"cannot import into queue {name}, because a tenant's workspace owns it here: "
+                f"cannot import into queue {name}, because it is a tenant's private queue in this store: "
                 "use a store that has no such queue"
             )
         return queue
@@ -121,8 +121,8 @@ class Plan:
     def count(self, change: UncountedChange) -> None:
         """Add `change`, such as an imported task's success or cost, to a queue's statistics.
 
-        The write happens with the rest of the import batch. A future `change.at` is replaced by the current
-        time.
+        The write happens with the rest of the import batch. The timestamp `change.at` is capped at the
+        current time.
         """
         self.add("add_statistics_change", change, at=max(0, min(change.at, self.tx.now)))
 
@@ -135,14 +135,13 @@ class Plan:
         self.then(lambda: self.caller.record(self.tx, event, queue, **data))
 
     def relatives(self, task_id: str) -> Relatives:
-        """Return the pending changes to a task's links to other tasks, for the caller to edit."""
+        """Return the mutable object that collects this import's changes to the links of `task_id`."""
         return self._relatives.setdefault(task_id, Relatives(task_id))
 
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
-        """Add a link to the import batch that makes `other_id` a dependency of the task `task_id`.
+        """Add a link to the import batch that makes the task `task_id` wait for `other_id`.
 
-        If `is_child` is 1, `other_id` is linked as an inherited child instead: a child of the earlier task
-        that `task_id` replaced.
+        `is_child` is 0 if `other_id` is a dependency, and 1 if it is a child task.
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)

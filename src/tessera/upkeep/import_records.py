@@ -1,4 +1,7 @@
-"""Import records (versioned JSON documents), and create the failure record of each imported dead task."""
+"""Import records (versioned JSON documents), including the tombstones of dead tasks.
+
+A tombstone is a record that describes a task's failure, to warn agents about similar work.
+"""
 
 from __future__ import annotations
 

@@ -140,8 +140,7 @@ class TaskParts:
         times = [instant(item.at, "receipts.at") for item in entry.receipts]
         if STATE_NUMBER[entry.receipts[-1].state] not in ENDED:
             raise LeftOut(
-                "the export lists this task as deleted but unfinished, although only finished tasks can be "
-                "deleted; the file is damaged, so export again"
+                "the export file is damaged: it lists this task as both deleted and unfinished; export again"
             )
         if entry.tombstone is not None and STATE_NUMBER[entry.receipts[-1].state] == DEAD:
             value = canonical(entry.tombstone.value, "tombstone.value", RECORD_BYTES_MAX)
@@ -294,8 +293,8 @@ class TaskParts:
     def _add_named(self, kind: str, statement: str, name: str, entry: TaskPart, **row: Any) -> bool:
         """Prepare to import a question, note or LLM call record with the id `name`.
 
-        Returns False if the store already has an up-to-date copy. Raises `LeftOut` if that copy is outdated
-        or belongs to another task, because an import never overwrites data.
+        Returns False if the store already has it. An import never overwrites data, so this raises `LeftOut`
+        if the stored copy is older or belongs to another task.
         """
         changed_at = row.get("answered_at") or row.get("updated_at") or 0
         if (found := self._named.get((kind, name))) is not None:
@@ -341,11 +340,10 @@ class TaskParts:
 
 
 def _answer(entry: QuestionEntry) -> str | None:
-    """Return an exported question's answer as JSON text, or None if there is no answer to store.
-
-    A null `answer` counts as the JSON value `null` only if the question was answered. If the task was parked
-    (waiting for input) on the question, null always gives None, because that answer is stored separately.
-    """
+    """Return the JSON text to store in a question's `answer` column, or None to leave it empty."""
+    # JSON `null` is a valid answer, but it is also what an export writes for an empty column. The column is
+    # empty if the question is unanswered. It can also be empty if the task was parked on the question,
+    # because that answer is stored separately.
     if entry.answered_at is None or entry.park is not None:
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)
     return canonical(entry.answer, "answer", INPUT_BYTES_MAX)

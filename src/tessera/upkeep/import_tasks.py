@@ -290,8 +290,8 @@ class Tasks:
     def _report_missing_links(self, entry: TaskEntry, *, is_new: bool) -> bool:
         """Report the related tasks, such as a parent, that an imported task cannot be linked to.
 
-        Returns True if a dependency, a child or the task's replacement is missing. The imported task is then
-        unsafe to retry.
+        Returns True if a dependency or child is missing, or the new task that a requeue created from this
+        one. In those cases the imported task must not be requeued.
         """
         inputs = [name for name in _inputs(entry) if name not in (entry.later or ())]
         outside = entry.not_exported or []
@@ -333,8 +333,8 @@ class Tasks:
     def _may_hold_key(self, entry: TaskEntry, row: TaskRow | ImportedTask) -> bool:
         """Return True if the imported task can reserve its `unique_key`, which blocks duplicate tasks.
 
-        Returns False if the task has no key or had already given the key up. Also returns False if a task in
-        this store holds the key. If the imported task still needs the key, that clash is reported.
+        Returns False if the task has no key, has released it, or another task in this store holds it. If both
+        tasks would block duplicates right now, the clash is added to the import's report.
         """
         if entry.unique_key is None or entry.unique_key_released:
             return False
@@ -356,10 +356,9 @@ class Tasks:
 
 
 def _inputs(entry: TaskEntry) -> dict[str, int]:
-    """Return `{task_id: is_child}` for the tasks that an exported task waits for.
+    """Return `{task_id: is_child}` for an exported task's dependencies (0) and inherited children (1).
 
-    `is_child` is 0 for a dependency. It is 1 for an inherited child: a child of the earlier task that this
-    task replaced.
+    A requeue replaces a failed task with a new task, which inherits the failed task's children.
     """
     return dict.fromkeys(entry.depends_on, 0) | dict.fromkeys(entry.inherited_children or (), 1)
 

@@ -126,9 +126,9 @@ class LateQueue(Answer, frozen=True):
 class TimeFigures(Answer, frozen=True):
     """Measurements of clock skew and of delays in the store's background processing.
 
-    `clock_behind_seconds` is how far this machine's clock is behind the store's latest timestamp. `late`
-    counts each queue's unprocessed expired leases and due tasks. `reaped_seconds_ago` is the time since the
-    job that processes them last finished, or null if it never has.
+    - `clock_behind_seconds`: how far this machine's clock is behind the store's latest timestamp.
+    - `reaped_seconds_ago`: the time since background processing last finished, or null if it never has.
+    - `late`: each queue's backlog for that processing, such as expired leases.
     """
 
     clock_behind_seconds: float
@@ -195,7 +195,7 @@ class Exported(Answer, frozen=True):
     `left_out` gives the reason for each requested item that had to be skipped.
 
     `not_exported` counts the data that exports never include, such as events and API keys. It is filled in
-    only on the first page of queues.
+    only when the request asks for queues, and only on the first page.
     """
 
     entries: list[Document]

@@ -101,7 +101,7 @@ class RestoreSizes(Row, frozen=True):
 
 
 class BlobSizes(Row, frozen=True):
-    """The number of blobs, objects and other items to verify, used for progress and totals."""
+    """How many blobs, objects and other items a store has, for showing the progress of a verification."""
 
     blobs: int
     objects: int
@@ -218,7 +218,7 @@ class ExportedLink(Row, frozen=True):
     `role` says what `other` is to the task `serial`:
 
     - 0: a dependency.
-    - 1: a child of the earlier task that `serial` replaced when that task was retried.
+    - 1: a child, inherited through a requeue.
     - 2: a child or replacement that is in a queue outside the export.
     """
 
@@ -262,9 +262,9 @@ class ExportedLeaf(Row, frozen=True):
 
 
 class LeafKey(Row, frozen=True):
-    """The hash of a submit's idempotency key, kept to recognize repeats after the task is deleted.
+    """The hashed idempotency key of a deleted task's result, kept to recognize a repeated request.
 
-    `leaf` is the number of the receipt stored for that submit.
+    `leaf` is that result's row number in the `removed_tasks` table.
     """
 
     leaf: int
@@ -419,7 +419,7 @@ class StepBlobOfTask(StepBlobRow, frozen=True):
 
 
 class StoredStep(Row, frozen=True):
-    """The key and hash of a durable step (a recorded call) that exists in an import's destination."""
+    """The key and hash of a task's recorded step, read from the store that is being imported into."""
 
     task_id: str
     key: str

@@ -21,7 +21,10 @@ class Conflicts:
         self._unexplained = 0  # consecutive attempts between which nothing was committed
 
     def add(self, reason: str, reads: Reads) -> None:
-        """Record an aborted attempt, with the name of the failed check and the rows that were read."""
+        """Record that an attempt to commit a write was aborted.
+
+        `reason` names the commit-time check that failed. `reads` holds the rows that the attempt read.
+        """
         rows = list(reads.used.values())
         self._rows_changed |= self._rows is not None and rows != self._rows
         is_unexplained = reason != guards.MARK and reads.commits == self._commits

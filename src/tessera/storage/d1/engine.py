@@ -128,7 +128,11 @@ class D1LoopEngine(RemoteLoopEngine):
         super().__init__(partial(_Backend, self._database), self._database.meter, loop)
 
     def commit_mark(self) -> object:
-        """Always return 0: this engine reports commits through `watch`, so callers need not poll."""
+        """Return a constant, because this engine does not have to be polled for new commits.
+
+        Other engines return a value that changes when another process commits. This engine calls its `watch`
+        callback instead.
+        """
         return 0
 
 

@@ -92,10 +92,10 @@ def unchanged(reads: Mapping[Read, Sequence[Any]]) -> Iterator[BoundStatement]:
 
 
 def compares_many(statement: Prepared) -> bool:
-    """Return True if one SQL condition can recheck this query for many sets of parameters.
+    """Return True if many runs of this query can be rechecked together, in one SQL condition.
 
-    Queries are rechecked at commit to detect concurrent writes. A query whose `limit` or `offset` is a
-    parameter needs a separate condition for each set.
+    A transaction rechecks its queries at commit, to detect concurrent writes. If a query's `limit` or
+    `offset` is a parameter, each run needs its own condition.
     """
     return _PAGING_PARAMETER.search(statement.text) is None
 

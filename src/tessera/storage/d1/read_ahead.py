@@ -151,16 +151,16 @@ def _item(value: object) -> object:
 
 
 def _reads_after(read: Read, varying: list[int], items: list[tuple[object, ...]]) -> Iterator[Read]:
-    """Yield a copy of the query `read` for each of `items`, using the item's values as parameters.
+    """Predict a loop's queries by repeating the query `read` for each of `items`.
 
-    `varying` lists the positions of the parameters to replace. For example, a query for task 8 with items 7,
-    8 and 9 yields queries for 8, 9 and 7. Yields nothing if the original query matches no item.
+    Each item supplies new values for the parameters at the positions in `varying`. Yields nothing unless
+    `read` itself asks for one of `items`.
     """
     current = tuple(_item(read.values[position]) for position in varying)
     if current not in items:
         return
     start, values = items.index(current), list(read.values)
-    for item in items[start:] + items[:start]:
+    for item in items[start:] + items[:start]:  # start where the loop is now, then wrap around
         if all(isinstance(value, int | str) for value in item):
             for position, value in zip(varying, item, strict=True):
                 values[position] = (

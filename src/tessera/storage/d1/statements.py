@@ -223,11 +223,10 @@ class Prepared:
         return f"(select group_concat(fingerprint, ';' order by fingerprint) from ({rows}))"
 
     def each_is_now(self) -> str:
-        """Return an SQL condition that is true if this query's earlier results are all unchanged.
+        """Return an SQL condition that rechecks many runs of this query at commit time.
 
-        Use it when the query ran with many different parameters. The condition takes a JSON array with one
-        `[param1, param2, ..., expected]` entry for each earlier result. `expected` is a fingerprint of that
-        result.
+        The condition is false if a concurrent write has changed any of their results. It takes a JSON array
+        with one `[param1, param2, ..., fingerprint of the result]` entry per run.
         """
         is_now = _PLACE.sub(lambda found: f"(expected.value ->> {int(found[1]) - 1})", self.is_now())
         return (

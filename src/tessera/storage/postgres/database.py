@@ -90,7 +90,10 @@ class Database:
 
     @contextmanager
     def plain(self) -> Iterator[Connection]:
-        """Lend the startup connection to a `with` block, in which queries use `%s` instead of `$1`."""
+        """Context manager that provides a connection for ad hoc SQL, with `%s` placeholders.
+
+        Use it only during startup: it borrows the first connection that this object opened.
+        """
         connection = self._spare[0][0]
         connection.cursor_factory, connection.prepare_threshold = psycopg.Cursor, None
         yield connection

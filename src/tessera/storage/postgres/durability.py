@@ -5,9 +5,9 @@ therefore visible before it is on disk. Before returning a result that depends o
 forces a sync by running an empty synchronous transaction. Threads that wait at the same time share that sync.
 
 With synchronous replication, PostgreSQL waits indefinitely for a standby to confirm a commit. Tessera gives
-up after a timeout and returns an error, but the write has already taken effect on the primary. A claim, for
-example, would use up a task's attempt without any worker getting the task. So after a timeout, Tessera
-rejects writes until a standby responds.
+up after a timeout and returns an error, but the write has already taken effect on the primary. For example, a
+task would be leased to a worker that only saw an error. So after a timeout, Tessera rejects writes until a
+standby responds.
 """
 
 from __future__ import annotations

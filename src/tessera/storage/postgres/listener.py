@@ -1,5 +1,7 @@
 """Receives notifications of other processes' commits through PostgreSQL's LISTEN.
 
+The listener also terminates the transactions of frozen Tessera processes, to free their locks.
+
 Why: docs/decisions/postgres.md#frozen-nodes-are-disconnected
 """
 

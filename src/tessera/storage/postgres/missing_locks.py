@@ -20,7 +20,7 @@ LockKey = tuple[str, tuple[object, ...]]  # the reading statement's name and the
 
 
 class Unlocked(Exception):
-    """Raised to abort an operation that has read unlocked rows, so that it can run again with the locks."""
+    """Raised when an operation reads rows that it has not locked. The engine locks them and reruns it."""
 
 
 class MissingLocks:
@@ -42,13 +42,11 @@ class MissingLocks:
         return bool(self.serials or self.statements or self.not_before)
 
     def add_tasks(self, serials: Iterable[int], not_before: int) -> None:
-        """Record that the current transaction read tasks that were unlocked or updated after it began.
-
-        The engine then reruns the operation that read them.
+        """Request a rerun of the current operation, with more tasks locked or with a later clock.
 
         Args:
-            serials: The row numbers of the tasks to lock before the rerun.
-            not_before: The time of the latest such update, or 0. The rerun's clock must not be earlier.
+            serials: The row numbers of the tasks to lock first.
+            not_before: The earliest timestamp that the rerun may use, or 0 for any.
         """
         self.serials.update(serials)
         self.not_before = max(self.not_before, not_before)
@@ -56,7 +54,7 @@ class MissingLocks:
             raise Unlocked
 
     def add_statement(self, key: LockKey, lock: Prepared) -> None:
-        """Record that the running operation must be rerun once the SQL in `lock` has locked its rows."""
+        """Request a rerun of the current operation, with the locking statement `lock` executed first."""
         self.statements[key] = lock
         if self._stop_early:
             raise Unlocked

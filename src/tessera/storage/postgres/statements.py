@@ -3,8 +3,8 @@
 This uses psycopg's pipeline mode without psycopg's cursors. A statement then costs a few µs instead of about
 100 µs. `send()` starts the queued statements without waiting, so that the client can keep working.
 
-Each round trip ends with a pipeline sync point, after which the server considers the connection idle. Its
-idle-transaction timeout can then end the transaction of a stalled client.
+Each round trip ends with a pipeline sync point, so that the server counts the connection as idle. If the
+client then freezes, the server's idle-transaction timeout frees the client's locks.
 """
 
 from __future__ import annotations

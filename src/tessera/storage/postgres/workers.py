@@ -182,8 +182,8 @@ class WorkerPool:
     def _is_late(self) -> bool:
         """Watch the queue briefly, and return True if the pool needs another working thread.
 
-        It does if the queue is long or stalled, or if no thread is working. If another thread is already
-        watching, this returns False immediately.
+        Another thread is needed if the queue is long or stalled, or if no thread is working. Only one thread
+        watches at a time, and any other caller gets False immediately.
         """
         if self._has_standby:
             return False

@@ -86,7 +86,7 @@ class Target:
 
 
 class LockedTarget(Target):
-    """An existing store that a backup will overwrite. The store is locked exclusively."""
+    """An existing store that a restore is about to overwrite. The store is locked exclusively."""
 
     def __init__(self, path: str, connection: apsw.Connection) -> None:
         super().__init__(path)

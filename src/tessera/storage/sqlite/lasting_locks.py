@@ -212,7 +212,7 @@ class LastingLocks:
         self.forget()
 
     def forget(self) -> None:
-        """Close the file descriptors without unlocking, so that a forked child leaves its parent's locks."""
+        """Close the file descriptors in a forked child, without releasing the parent's locks."""
         if self._header is not None:
             self._header.close()
         if self.index is not None:

@@ -7,14 +7,14 @@ keeps running.
 On a fast disk, the transaction stays open while operations keep arriving. The loop's own thread commits,
 syncs and responds. A separate sync thread would be slower, because of contention for the GIL.
 
-On a slow disk, a separate thread syncs. If all clients were waiting for the same sync, the loop would have
-nothing to do. So a busy turn commits half of its operations, and runs the other half during the sync.
+On a slow disk, a separate thread syncs. When many operations are queued, the loop commits half of them and
+runs the other half during that sync. This keeps the loop from sitting idle while the disk works.
 
 Claims have low priority. They run and respond after the other operations in their turn. Each turn runs only a
 few claims, so that new requests are read in between.
 
-Heartbeats have high priority. Once per turn, a heartbeat is run and synced as soon as it arrives. Any others
-wait for the next turn, so that a burst of heartbeats still shares a commit.
+Heartbeats have high priority. The first heartbeat in a turn is run and synced as soon as it arrives. Any
+others wait for the next turn, so that a burst of heartbeats still shares a commit.
 
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
@@ -290,7 +290,10 @@ class LoopEngine:
         return ran
 
     def _flush(self) -> None:
-        """Commit, then sync either inline or in the sync thread."""
+        """Commit, and respond to the callers once their writes are on disk.
+
+        A disk sync that may be slow is left to a background thread.
+        """
         self._commit()
         jobs, self._unsynced = self._unsynced, []
         synced = self._writer.wal.synced

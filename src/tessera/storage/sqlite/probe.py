@@ -89,7 +89,10 @@ def probe(path: str, timeout_ms: int) -> Facts:
 
 
 def _inspect(path: str, timeout_ms: int | None) -> dict[str, object]:
-    """Return the findings that require opening the file with SQLite."""
+    """Open the file with SQLite and report whether it is a store, its schema version and any damage.
+
+    If `timeout_ms` is given, also report whether the store is locked.
+    """
     found: dict[str, object] = {}
     try:
         with connect_read_only(path) as connection:

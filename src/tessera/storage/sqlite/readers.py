@@ -53,7 +53,7 @@ class _SnapshotLost(Exception):
 
 
 class Reader:
-    """A read-only connection that returns results only after the data that they are based on is on disk."""
+    """A read-only connection. Each query waits for the data it read to reach the disk before returning."""
 
     def __init__(self, path: str, writer: Writer) -> None:
         self._locks, self._disk = writer.locks, writer.disk
@@ -127,7 +127,10 @@ class Reader:
 
 
 def query_file(path: str, runtime: Runtime, query: Verb, *args: Any) -> Any:
-    """Run a read-only operation directly on a store file, without an engine or any change to it."""
+    """Run a read-only operation directly on a store file, without starting an engine.
+
+    The file is not modified.
+    """
     try:
         with connect_read_only(path) as connection:
             connection.execute("begin")

@@ -70,7 +70,7 @@ class DirectEngine:
         register_fork_hooks(self)
 
     def submit(self, verb: Verb, *args: Any) -> Answer:
-        """Run an operation and return its completed result."""
+        """Run an operation, wait for it, and return its outcome as an already finished future."""
         job = Job(verb, args)
         job.outcome = AGAIN
         self._check()
@@ -105,8 +105,8 @@ class DirectEngine:
     def run_together(self, jobs: list[Job], *, wait: bool) -> None:
         """Run the write operations in `jobs` as a batch, without syncing them to disk.
 
-        Set each `job.outcome` to `AGAIN`, meaning "not finished", before the call. Finished jobs get their
-        result or error instead. The caller must run the others again.
+        Every `job.outcome` must be `AGAIN` ("not finished") on entry. A job that finishes gets its result or
+        error there. The caller must rerun any job that is still `AGAIN` afterwards.
 
         If `wait` is True, this waits for the write lock, and retries a failed batch one job at a time.
         """

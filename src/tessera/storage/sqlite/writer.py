@@ -52,9 +52,10 @@ class SqliteTransaction(PendingTransaction):
         self.renew(0)
 
     def renew(self, overdue_processed: int) -> None:
-        """Prepare this transaction object for the next operation or retry.
+        """Reset this transaction object before an operation starts or is rerun.
 
-        `overdue_processed` is how many expired leases and due retries that operation has processed so far.
+        `overdue_processed` counts the expired leases and due retries that were already handled for this
+        operation.
         """
         self.now = self._writer.clock.instant()
         self.overdue_processed = overdue_processed
