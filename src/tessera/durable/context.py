@@ -254,8 +254,9 @@ class TaskContext(BaseContext):
         finished steps return their recorded results. An interrupted step runs again. Use
         `context.idempotency_key` to make the repeat safe.
 
-        A step whose exception failed the attempt runs again too. If the task function caught the exception,
-        the step does not run again and raises the same exception on every replay.
+        If a step raises an exception that the task function does not catch, the next attempt runs the step
+        again. If the task function catches the exception and continues, every replay raises the same
+        exception without running the step.
 
         Args:
             name: The step's name. Names need not be unique.

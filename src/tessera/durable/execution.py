@@ -84,15 +84,14 @@ class Execution:
             return self.replay.find(call, key, recorded)
 
     def entry(self, call: Call, kind: str, **fields: Any) -> Entry:
-        """Build the record of a step, sleep or other `call`, to be saved with the task's steps."""
+        """Build the entry that records `call` in the task's list of steps."""
         detail = {"run": self.number, "position": call.position, **fields.pop("detail", {})}
         return {"key": call.key, "name": call.name, "kind": kind, "detail": detail, **fields}
 
     def next_turn(self) -> dict[str, int]:
-        """Return `{"turn": n}` for a step that has just finished, where n is its place in finishing order.
+        """Number a step that has just finished, so that a replay can finish steps in the same order.
 
-        A replay uses the turns to finish concurrent async steps in their original order. For other steps,
-        return an empty dict.
+        Returns `{"turn": n}` for an async step of a task function with concurrent code, and `{}` otherwise.
         """
         return {"turn": next(self._ranks)} if self._has_branches and self._is_on_loop() else {}
 

@@ -1,7 +1,8 @@
 """Group the steps of one framework call, such as a Pydantic AI agent run, so that they replay correctly.
 
-A replay notices changed inputs by comparing steps in order. A framework may run its steps concurrently, in no
-fixed order, so a change would go unnoticed. Identical steps from two framework calls could also be mixed up.
+A framework may run its steps concurrently, which causes two problems. A replay checks only sequential steps
+for changed inputs, so a change would go unnoticed. And identical steps from two framework calls could be
+mixed up.
 
 A group therefore starts with a marker step, which records a hash of the call's inputs. The marker's key
 becomes part of the key of every step in the group.
@@ -24,8 +25,8 @@ from tessera.durable.usage import running_step
 def calling_branch(context: TaskContext) -> object:
     """Identify the caller by its `asyncio.Task` or thread, so that concurrent calls can be detected.
 
-    Normally, return the current `asyncio.Task`. Inside `asyncio.run` in a synchronous task function, return
-    the thread if nothing else is running on the loop. Such code then counts as sequential.
+    Synchronous code that merely wraps one call in `asyncio.run` is still sequential, so it is identified by
+    its thread.
     """
     if asyncio.get_running_loop() is not context._execution.worker.loop and len(asyncio.all_tasks()) == 1:
         return threading.current_thread()
@@ -45,13 +46,13 @@ def new_id(context: TaskContext, name: str) -> str:
 
 @asynccontextmanager
 async def group(context: TaskContext, name: str, inputs: object, branch: object) -> AsyncIterator[bool]:
-    """Context manager that keeps the steps of one framework call apart from those of other calls.
+    """Context manager that groups the steps of one larger call, such as a Pydantic AI agent run.
 
-    `name` and `inputs` identify the call, and go into the key of every step in the `with` block. `branch` is
-    the caller's asyncio task or thread.
+    A replay then cannot confuse them with identical steps from a call with another `name` or `inputs`.
+    `branch` is the caller's asyncio task or thread.
 
     Yields:
-        True if the caller is the task function's own sequential code. False if the caller is inside a
+        True if the group runs in sequence with the rest of the task function. False if it is inside a
         step, another group or concurrent code.
 
     Raises:
@@ -67,4 +68,4 @@ async def group(context: TaskContext, name: str, inputs: object, branch: object)
 
 
 async def _start(inputs: object) -> None:
-    """The empty body of a group's first step, which exists only so that its arguments get hashed."""
+    """Do nothing. `group()` runs this as a step, so that a replay can detect a change in `inputs`."""

@@ -219,10 +219,9 @@ def _find_class(description: str) -> type:
 
 
 def _modules_called(name: str) -> Iterable[ModuleType]:
-    """Yield the imported modules that match the module name `name`, allowing for scripts.
+    """Yield the imported modules that match the module name `name`, with or without a package prefix.
 
-    A module that is run as a script loses its package prefix. So the name `jobs` also finds the module
-    `myapp.jobs`, and the name `myapp.jobs` also finds the running script `jobs.py`.
+    The same file can be `myapp.jobs` when imported and just `jobs` when run as a script.
     """
     if name in sys.modules:
         yield sys.modules[name]

@@ -29,9 +29,9 @@ REMEMBERED_MAX: Final = 1_000
 
 
 class Notices:
-    """Logs which of an app's tasks need an answer or are still leased to another worker.
+    """Logs why an app's tasks are not running: they need an answer, or another process holds the lease.
 
-    Safe to use from several threads. If reading from the store fails, the message is skipped.
+    Safe to use from several threads. Errors from the store are ignored.
     """
 
     def __init__(self, app: App) -> None:
@@ -115,7 +115,7 @@ class Notices:
 
 
 class NoticeLog(Log):
-    """Logs a worker's activity, with notices about tasks that need an answer or are still leased."""
+    """A worker's activity log that also explains why tasks are not running, such as an open question."""
 
     def __init__(self, notices: Notices, queues: list[str]) -> None:
         self._notices = notices

@@ -23,7 +23,7 @@ _SAME_NAMES: Final = ("queue", "task_id", "priority", "title", "effect_class", "
 
 
 class Timedelta(Protocol):
-    """A `datetime.timedelta`."""
+    """The type of any object with a `total_seconds` method, such as a `datetime.timedelta`."""
 
     def total_seconds(self) -> float:
         """Return the duration in seconds."""

@@ -60,8 +60,8 @@ def release_for(
     A rate limit error is an exception listed in the `pause_on` of one of `limits`. For any other error,
     return None.
 
-    The `Release` also pauses the matching limit's resource. If several limits match, `uses` (the task's
-    resources) decides between them. If none of them is in `uses`, only this task is delayed.
+    The `Release` also pauses the matching limit's resource. If several limits match, the task's own resources
+    (`uses`) decide which to pause. If the task uses none of the candidates, only the task is delayed.
     """
     errors = list(leaves(error))
     matching = [limit for limit in limits if any(isinstance(each, limit.pause_on) for each in errors)]

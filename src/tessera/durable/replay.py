@@ -153,8 +153,8 @@ class Replay:
     def allow_changes(self) -> None:
         """Let the rest of this run differ from the recorded steps without raising `CodeChanged`.
 
-        Unchanged code can take a new path, for example when a step that failed in an earlier attempt now
-        succeeds.
+        Call this when the task function may take a new path although its code is the same. For example, a
+        step that failed in an earlier attempt has now succeeded.
         """
         self._checks_changes = False
 

@@ -110,7 +110,7 @@ class Array(Shape):
 
 
 class Dictionary(Shape):
-    """A mapping whose keys are stored as text."""
+    """Validates and converts the JSON for a `dict` type, whose keys are stored as strings."""
 
     def __init__(self, key: Shape, item: Shape) -> None:
         self.key, self.item = key, item

@@ -1,9 +1,10 @@
 """Decide whether a failed step runs again when its task function is replayed (run again from the top).
 
-- If the step's exception failed the attempt, the step runs again.
-- If the task function caught the exception and continued, the exception is saved. Every replay raises it
-  without running the step, so that the function takes the same path.
-- If a saved exception later fails the attempt after all, it is marked as "withdrawn" and the step runs again.
+- If the task function did not catch the step's exception, the step runs again.
+- If it caught the exception and continued, the exception is saved. Every replay raises it without running
+  the step, so that the function takes the same path.
+- If it continued but later re-raised the exception, the saved exception is "withdrawn" and the step runs
+  again.
 """
 
 from __future__ import annotations
@@ -59,11 +60,10 @@ class StepFailures:
             self._unhandled.append(failure)
 
     def before(self, call: Call) -> list[Failure]:
-        """Return the step exceptions that the task function must have caught in order to reach `call`.
+        """Return the earlier step failures that count as caught, now that the code has reached `call`.
 
-        If `call` comes from concurrent code, exceptions raised in other asyncio tasks or threads are left
-        out, because they may still be uncaught. An exception that the caller is handling right now always
-        counts.
+        A failure in another asyncio task or thread may still be uncaught. So if `call` is in concurrent code,
+        such a failure counts only while an `except` block around `call` is handling it.
         """
         with self._lock:
             if call.position is not None or not self._unhandled:
@@ -86,16 +86,17 @@ class StepFailures:
             return _take_entries(failures)
 
     def unrecorded(self) -> list[Entry]:
-        """Return the unsaved step exceptions as step records, which the caller must write to the store."""
+        """Return an entry for each step failure that is not saved yet. The caller must save the entries."""
         with self._lock:
             failures, self._unrecorded = self._unrecorded, []
             return _take_entries(failures)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the records to save when `error` fails the attempt, so that the failed steps run again.
+        """Return the entries to write to the store when `error` ends the attempt.
 
-        A step runs again if its exception caused `error` or was never caught. Any unsaved step exceptions are
-        returned too.
+        A replay normally re-raises a step's saved exception without running the step. The entries include a
+        "withdrawn" marker for each exception that caused `error` or was never caught, so those steps do run
+        again.
         """
         causes = {id(cause) for cause in _chain(error)}
         with self._lock:

@@ -87,8 +87,8 @@ class StoreSetup:
         `served` names the queues from which this process will run tasks.
 
         Raises:
-            NotFound: A queue, limit or schedule that `served` needs is missing, and the API key may not
-                create it. A setting that is merely outdated causes only a warning.
+            NotFound: This process needs a queue, limit or schedule that does not exist, and the API key may
+                not create it. A setting that is merely outdated causes only a warning.
         """
         names = [*dict.fromkeys([*served, *queues])]
         recorded = targets.read_record(self._store)
@@ -115,9 +115,10 @@ class StoreSetup:
             log.warning("%s", _advice("the store's settings differ from the app's", self._different))
 
     def attempts(self, task: Declaration) -> dict[str, int]:
-        """Return how many attempts `task` gets in each queue whose `max_attempts` would allow it more.
+        """Return `{queue name: attempts}` wherever `task` gets fewer attempts than the queue allows.
 
-        The store enforces only `max_attempts`, so the worker has to enforce these lower limits.
+        The store enforces only the queue's `max_attempts`, so the worker has to enforce the task's lower
+        limit.
         """
         attempts = {name: task.attempts or usual for name, usual in self._usual_attempts.items()}
         return {
@@ -129,8 +130,13 @@ class StoreSetup:
     def _cover_retries(self, name: str, recorded: list[Declared]) -> tuple[int, list[Declared]]:
         """Compute a `max_attempts` for the queue `name` that is high enough for every task's `retries`.
 
-        Return `(max_attempts, entries to save)`. If the app needs more attempts than the queue originally
-        allowed, the entry notes the original value so that it can be restored later.
+        Args:
+            name: The queue's name.
+            recorded: The settings that apps have declared in the store so far.
+
+        Returns:
+            The new `max_attempts`, and a list of declarations to save. These remember the queue's original
+            limit if this app exceeds it, so that the limit can be restored later.
         """
         target, current = Target(RETRIES, name, name), self._queues.get(name, DEFAULTS).max_attempts
         entries = [entry for entry in recorded if entry.target == target]

@@ -216,8 +216,8 @@ class Task(Generic[P, R]):
     def child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         """Build the fields of a child task that calls this function, for `context.call` and `map`.
 
-        Child tasks cannot be delayed, deduplicated, given a deadline or given dependencies. Such options are
-        ignored on `@app.task`, and are an error in `Task.options`.
+        Child tasks cannot be delayed, deduplicated, given a deadline or given dependencies. A child does not
+        inherit such options from `@app.task`.
 
         Args:
             args: The function's arguments, without the context.
@@ -256,8 +256,8 @@ class Task(Generic[P, R]):
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
         """Return a `title` field that gives the sizes of list arguments, such as "index (docs: 120)".
 
-        Return an empty dict, so that the store picks the title, if no argument is a list or any argument is a
-        string.
+        This applies only to calls with at least one list argument and no string arguments. Other calls get
+        `{}`, and the store picks their title.
         """
         sizes = [f"{name}: {len(value):,}" for name, value in brief.items() if isinstance(value, list)]
         if not sizes or any(isinstance(value, str) for value in brief.values()):

@@ -63,6 +63,6 @@ class Turns:
         self._releasing = None
 
     async def close(self) -> None:
-        """Block until every waiting step has been allowed to return its result."""
+        """Wait until all pending calls to `wait()` have been released."""
         if self._releasing is not None:
             await self._releasing

@@ -80,10 +80,10 @@ class Waits:
         self._children: asyncio.Task[dict[str, models.ChildResult]] | None = None
 
     def identify(self, name: str, *inputs: str) -> Call:
-        """Return a `Call` with the key under which a sleep, approval or wait for children is recorded.
+        """Return the `Call` that identifies one wait, such as a sleep or an approval, across replays.
 
-        Identical waits are told apart by the order of these calls. Call this as soon as the task function
-        asks to wait: an `await` in between could change the order on a replay.
+        Identical waits are numbered in the order in which they reach this method. So call it as soon as the
+        task function asks to wait: an `await` in between could change the order on a replay.
         """
         self._execution.check()
         with self._execution.interrupting():
@@ -97,7 +97,7 @@ class Waits:
             return self._execution.replay.identify_wait(name, *inputs)
 
     async def _begin(self, call: Call, kind: str, **fields: Any) -> Any:
-        """Record the start of a sleep, approval or wait for child tasks, unless an earlier run did.
+        """Record that a wait, such as a sleep, has started, unless an earlier run recorded it.
 
         Return `fields["output"]`, or the value that the earlier run recorded for it. A sleep thus keeps its
         original wake-up time.
@@ -131,9 +131,10 @@ class Waits:
             await execution.take_turn(detail)
 
     def withdrawn(self, error: BaseException) -> list[Entry]:
-        """Return the records to save so that a requeued task asks its timed-out questions again.
+        """Return markers that cancel the saved approval timeouts in `error`, which may be an exception group.
 
-        There is one record for each `ApprovalTimeout` in `error`, which may be an exception group.
+        Once the caller has saved the markers, a requeued task asks those questions again instead of timing
+        out immediately.
         """
         parks = [park for timeout, park in self._timeouts.items() if timeout in leaves(error)]
         return [{"key": f"{_EXPIRED}{park}", "name": "retry", "kind": "internal"} for park in parks]
@@ -148,8 +149,8 @@ class Waits:
     async def approval(self, call: Call, text: str, hint: Any, timeout: float | None, since_run: int) -> Any:
         """Return an approval's answer, an `ApprovalTimeout`, or the `Question` that must still be asked.
 
-        `since_run` is the latest run of the task function in which a step produced a new result. Questions
-        from earlier runs may be about outdated data, so their answers are ignored.
+        Questions that were asked before run number `since_run` of the task function are ignored, because they
+        may be about outdated data.
         """
         await self._begin(call, "internal")
         new_deadline_us = None if timeout is None else self._execution.now_us() + round(timeout * SECOND_US)

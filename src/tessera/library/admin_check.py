@@ -1,4 +1,4 @@
-"""Check whether a store's API key has admin permission."""
+"""Check whether a `Tessera` instance was opened with admin permission."""
 
 from __future__ import annotations
 

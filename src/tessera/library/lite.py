@@ -305,7 +305,7 @@ class LiteMethods:
     def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of the ordered log ("topic") to which the agents with a role post their claims.
+        """Read one page of a role's "topic": the ordered log in which agents post their claims on tasks.
 
         Args:
             role_id: The role's id.
@@ -314,8 +314,8 @@ class LiteMethods:
             limit: The maximum number of messages, up to 1,000.
 
         Returns:
-            The `messages`, in the format of the Hedera ledger's API, and the `next` cursor to pass as
-            `after`.
+            The `messages`, and the `next` cursor to pass as `after`. Messages use the format of Hedera, a
+            public ledger that can host the log.
 
         Raises:
             NotFound: The role does not exist.
@@ -346,12 +346,12 @@ class LiteMethods:
     def recover_claims(self) -> models.Recovered:
         """Finish `claim_next` and `claim_task` calls that were interrupted at least a minute ago.
 
-        A running service does this automatically. Requires admin permission.
+        Also checks stored claims against the ordered log that shows which agent asked first. A running
+        service does all this automatically. Requires admin permission.
 
         Returns:
-            How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
-            abandoned (`void`). This call also checks stored claims against the log that decided them, and
-            `verified` counts the claims that it confirmed.
+            How many interrupted claims got their task (`claimed`), lost it to another agent (`missed`) or
+            were abandoned (`void`), and how many stored claims passed the check (`verified`).
         """
         return self._call("recover_claims")
 

@@ -61,13 +61,13 @@ class Door(Protocol):
         """
 
     def as_key(self, secret: str) -> Door:
-        """Return a `Door` to the same store that authenticates with an API key.
+        """Return another interface to the same store, whose calls authenticate with an API key.
 
         Args:
             secret: The API key.
 
         Returns:
-            A `Door` that shares this one's connections.
+            The new interface, which shares this object's connections.
         """
 
     def close(self) -> None:
@@ -875,9 +875,11 @@ class Tessera(
     def fan_out(self, task_id: str, fencing_token: int, children: Iterable[Mapping[str, Any]]) -> list[str]:
         """Split a leased task into as many as 10,000 child tasks and end the lease.
 
-        Use this for jobs that are too large for the `split` method, which also caps the unfinished tasks in a
-        whole task tree. When the parent is claimed again, `lease.children` holds at most 4 MiB of the
-        children's outputs. Use `child_results` to read them all.
+        Use this for jobs that are too large for `split`, which allows 100 children per call and 10,000
+        unfinished tasks per task tree.
+
+        When the parent is claimed again, `lease.children` holds at most 4 MiB of the children's outputs. Use
+        `child_results` to read them all.
 
         Args:
             task_id: The leased task's id.

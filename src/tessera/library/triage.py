@@ -116,7 +116,7 @@ class TriageMethods:
 
         Args:
             task_ids: The tasks' ids.
-            change_id: Add these requeues to an earlier call's change, so that they can be undone together.
+            change_id: The `change_id` that an earlier call returned. Both calls can then be undone together.
             downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
@@ -282,18 +282,19 @@ class TriageMethods:
     def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        The undo is not atomic. The response lists the affected tasks in the field shown:
+        The undo is not atomic. Its effect depends on the original change:
 
-        - Undoing a requeue cancels the new tasks, unless a worker has already claimed them (`cancelled`).
-        - Undoing a cancellation requeues the tasks (`requeued`).
-        - Undoing `dismiss_tasks` puts the tasks back on the list of failed tasks (`recalled`).
-        - Undoing an edit restores the old values (`restored`).
+        - Undoing a requeue cancels the new tasks, unless a worker has already claimed them.
+        - Undoing a cancellation requeues the tasks.
+        - Undoing `dismiss_tasks` puts the tasks back on the list of failed tasks.
+        - Undoing an edit restores the old values.
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The affected tasks. `passed_over` gives the reason for each skipped task.
+            The affected tasks, in `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored`.
+            `passed_over` gives the reason for each skipped task.
         """
         done = self.change(change_id)
         cancellation = self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)

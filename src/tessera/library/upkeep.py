@@ -28,7 +28,7 @@ class Keeper(Protocol):
     def verify_topics(
         self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
     ) -> models.TopicsVerified:
-        """Replay the log of task claims, and check that each task went to the winning agent."""
+        """Replay the log of task claims, and check that the store assigned each task as the log dictates."""
 
     def new_epoch(self) -> models.Epoch:
         """Invalidate all outstanding leases and fencing tokens."""

@@ -79,10 +79,9 @@ def _edges(plan: Plan) -> dict[_Node, list[_Node]]:
 
 
 def _in_order(items: Sequence[Item], sources: dict[_Node, list[_Node]]) -> list[_Node]:
-    """Sort the unfinished part of the plan's dependency graph topologically.
+    """Topologically sort the graph nodes of unfinished plan items and of everything that waits for them.
 
-    A finished item's nodes are included only if they wait for an unfinished item. Raise `InvalidRequest` if
-    there is a cycle.
+    Raise `InvalidRequest` if there is a cycle.
     """
     targets: dict[_Node, list[_Node]] = defaultdict(list)
     for node, earlier in sources.items():

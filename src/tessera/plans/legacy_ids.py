@@ -25,7 +25,7 @@ _PARENT_CHARS_MAX: Final = 64 << 10  # hashing more for each part would take qua
 
 @dataclass
 class LegacyItem:
-    """One item of a plan file, parsed as earlier Tessera releases did in order to compute its old task id."""
+    """A plan item from the parser of earlier Tessera releases, used to compute the item's old task id."""
 
     lines: list[str]
     indent: int = 0
@@ -88,7 +88,7 @@ def items_by_line(text: str) -> dict[int, LegacyItem]:
 
 
 def _blocks(lines: list[str]) -> Iterator[bool]:
-    """Yield True for each line in a comment or code block."""
+    """Yield one bool per line: whether the line is part of a comment or code block."""
     end, is_indented = "", False
     for line in lines:
         if is_indented and line[:1].strip():

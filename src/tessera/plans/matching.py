@@ -127,8 +127,8 @@ def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> st
 def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
     """Map the plan items in `missing` to the ids of tasks that earlier Tessera releases created.
 
-    Those releases gave identical items one shared task, which now goes to the first of them. Duplicates in
-    the same section share the task only if it is already done.
+    Those releases created a single task for identical items. Unless that task is done, only the first of the
+    items is mapped to it.
     """
     by_line = legacy_ids.items_by_line(plan.text) if missing else {}
     items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
@@ -167,7 +167,7 @@ def _is_from_plan(task: TaskView) -> bool:
 def _has_title(text: str, item: Item) -> bool:
     """Return True if `text` contains the first two words of the plan item's title.
 
-    This is a quick check that the legacy parser, which produced `text`, found the same item on that line.
+    This is a quick check that `text`, which comes from the legacy parser, describes the same item.
     """
     return all(word in text for word in re.findall(r"[A-Za-z]+", item.title)[:2])
 

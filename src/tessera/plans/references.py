@@ -78,7 +78,7 @@ def ancestors(item: Item, count_max: int = 32) -> Iterator[Item]:
 
 
 class _Index:
-    """Looks up a plan's items by key or title. Case is ignored unless a key matches exactly."""
+    """Looks up a plan's items: first by exact key, then by key in any case, then by title in any case."""
 
     def __init__(self, plan: Plan) -> None:
         self._by_key: dict[str, list[Item]] = defaultdict(list)

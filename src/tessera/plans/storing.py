@@ -211,10 +211,11 @@ class _Changes:
         return total
 
     def _cancel_replaced(self) -> None:
-        """Cancel the tasks that an edit of the plan has replaced, and helper tasks that wait for them.
+        """Cancel the tasks that an edit of the plan has replaced.
 
-        Cancelling a task unblocks the tasks that depend on it. Dependents are therefore cancelled first, so
-        that they cannot start.
+        A join task, which does no work and only bundles dependencies, is cancelled too if it waits for a
+        cancelled task. Dependents are cancelled first, because cancelling their dependency would let them
+        start.
         """
         obsolete: dict[str, None] = {}
         for task in self._stored.by_id.values():

@@ -105,8 +105,8 @@ def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
     found = found or [item for item, other in same_title.items() if not is_task(other.id)]
     if len(found) != 1:
         raise InvalidRequest(
-            f"cannot find the task's checkbox in {source.file}: its line was reworded or removed. If it is "
-            "still there, tick it by hand"
+            f"cannot find the task's checkbox in {source.file}: its line was reworded or removed. If the "
+            "file still lists the task, tick its checkbox by hand"
         )
     return found[0]
 

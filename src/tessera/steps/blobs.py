@@ -94,7 +94,7 @@ def as_blob(blob: StepBlobRow) -> BlobRow:
 
 
 def stage_step_chunk(tx: Transaction, runtime: Runtime, caller: Caller, request: _NewChunk) -> str:
-    """Store one chunk of a step's blob, and return the upload's id."""
+    """Store one chunk of a large step output that is being uploaded, and return the upload's id."""
     leases.held(tx, caller, request.task_id, request.fencing_token)
     return blobs.add_chunk(tx, runtime, request.chunk)
 

@@ -77,9 +77,9 @@ def _digest(key: str, *documents: bytes) -> str:
 def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:
     """Validate a JSON document's size, syntax and depth, and return its text without reformatting.
 
-    The only change is that a literal U+FDD0 character is replaced by its JSON escape. Tessera strips the
-    literal character from all requests, including imports. The escape survives an export and import.
+    The reserved character U+FDD0 is rewritten as a JSON escape, which has the same meaning.
     """
+    # Tessera strips a literal U+FDD0 from requests, so it would be lost when an export is imported.
     text = bytes(document).replace("\ufdd0".encode(), rb"\ufdd0")
     if len(text) > bytes_max:
         raise InvalidRequest(f"{where}: larger than {bytes_max:,} bytes")

@@ -40,8 +40,8 @@ class Answers:
     async def answer(self, task: models.TaskView, announcement: Mapping[str, Any] | None) -> None:
         """Answer the question that `task` has just asked, using the test's `approvals`.
 
-        `announcement` holds the question's key and deadline if the task asked with `context.approval`. It is
-        None if a handler asked by returning `Park`.
+        `announcement` holds the question's key and deadline if the task asked with `context.approval`, and is
+        None otherwise.
         """
         question = task.park_reason or ""
         # One approval parks several times if its timeout is long, or if a concurrent sleep ends first.

@@ -44,7 +44,10 @@ class AppendTranscript(Model, frozen=True):
 
 
 class TranscriptAppended(Answer, frozen=True):
-    """The result of an append. `number` is the number of the attempt's last entry."""
+    """The result of appending entries to a task's transcript.
+
+    `attempt` is the attempt that the entries belong to. `number` is the position of its latest entry.
+    """
 
     attempt: int
     number: int

@@ -1,4 +1,4 @@
-"""Read the latest transcript entries of a task, its retries and its merges, for the web UI."""
+"""Read the latest transcript entries of a task and of its follow-up tasks, for the web UI."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Read a swarm's tasks from the store, with their originals and follow-ups, such as retries and merges."""
+"""Load a swarm's tasks from the store, together with related tasks such as retries and merges."""
 
 from __future__ import annotations
 
@@ -52,10 +52,9 @@ def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
 
 
 def by_serial(tx: Transaction, statement: str, steps: Iterable[Step], **params: Any) -> dict[int, Any]:
-    """Run a SQL statement for several tasks, and return its rows by `serial` (internal task id).
+    """Run a SQL statement for the tasks in `steps`, and return its rows by `serial` (internal task id).
 
-    Each of `steps` wraps one task, and is not a durable step. The statement must return at most one row per
-    task.
+    The statement must return at most one row per task.
     """
     serials = sorted({step.row.serial for step in steps})
     rows = tx.all(statement, serials=json_text(serials), **params) if serials else []
@@ -105,7 +104,7 @@ class Loader:
         return is_complete
 
     def add(self, rows: Iterable[TaskRow]) -> None:
-        """Load the tasks in `rows`, with their original tasks, retries and merge tasks."""
+        """Load the tasks in `rows` and all related tasks: earlier tries, retries and merge tasks."""
         while new := self._keep(rows):
             requeued = [step.row.serial for step in new if step.row.state in FAILED or step.row.requeued_from]
             self._lineages.load(requeued)

@@ -34,10 +34,9 @@ def with_landings(queues: Collection[str]) -> list[str]:
 
 
 def short_title(title: str, brief: Any) -> str:
-    """Return the first line of the text in `brief` (the task's input) if `title` was auto-generated.
+    """Shorten an auto-generated `title` to the first line of the task's input, `brief`.
 
-    An auto-generated title runs all the lines of that text together. A title that the user chose is returned
-    unchanged.
+    A title that the user chose is returned unchanged.
     """
     for text in brief.values() if isinstance(brief, dict) else [brief]:
         if isinstance(text, str) and text.strip():

@@ -1,4 +1,4 @@
-"""Read a workflow for the web UI: the tasks that are linked as parents, children or dependencies.
+"""Read workflows for the web UI. A workflow is a set of tasks linked by parenthood or dependencies.
 
 Why: docs/decisions/web-ui.md#workflows-are-computed-not-stored
 """

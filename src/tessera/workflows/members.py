@@ -174,7 +174,7 @@ def _link(
 ) -> list[Member]:
     """Set each workflow task's `parent`, `children` and `dependencies`, and return the tasks.
 
-    Children from before a parent was restarted from scratch are left out.
+    If a parent was restarted from scratch, its old children are left out.
     """
     kept = set()
     for row in rows:

@@ -95,8 +95,8 @@ class StepBackend(JournalCallableOperationBackend[None]):
             raise CodeChanged(
                 context.task_id,
                 f"step {label!r} has different instructions, settings or output type than in an earlier "
-                "attempt. Concurrent runs of one agent must differ in their prompt or deps, or a replay can "
-                "mix them up",
+                "attempt. Either the code changed, or the replay confused two concurrent runs of this agent. "
+                "To be told apart, such runs must differ in their prompt or deps",
             )
         record_durable_unit(executed=executed)
         return recorded["result"]
@@ -124,7 +124,7 @@ class _WithParameters(CacheIdentity[Any]):
     wrapped: CacheIdentity[Any]
 
     def project(self, params: Any) -> tuple[object, ...]:
-        """Return the cache key that Pydantic AI computes for `params`, with `params` itself put first."""
+        """Return a tuple of `params` followed by the parts of Pydantic AI's own cache key."""
         return (params, *self.wrapped.project(params))
 
 

@@ -95,8 +95,8 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
     def get_run_clock(self) -> None:
         """Note which asyncio task or thread is starting the agent run, and return None (the default clock).
 
-        The caller's identity shows whether agent runs are concurrent. It is captured in this hook because
-        Pydantic AI then moves the run to another asyncio task.
+        Tessera uses this hook only for its timing: it is called before Pydantic AI moves the run to another
+        asyncio task.
         """
         if self.in_durable_context:
             _caller.set(groups.calling_branch(task_context()))

@@ -71,7 +71,7 @@ def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Ite
 
 
 def under_heading(item: Item) -> str | None:
-    """Return why `item` gets no task if it is under a heading such as "Done", or else None."""
+    """Return the reason to skip `item` because of a heading above it, such as "Done", or None."""
     return next(filter(None, map(_of_heading, item.headings)), None)
 
 
@@ -114,10 +114,9 @@ def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | Non
 def report_ignored(document: Document, chosen: Collection[Entry], *, has_notes: bool = False) -> None:
     """Add remarks to `document` about the bullets that were ignored because they have no checkbox.
 
-    A remark is a warning if the bullets look like forgotten tasks:
-
-    - They outnumber the tasks, and the format does not use bullets for notes (`has_notes`).
-    - A bullet is directly above or below a checkbox in the same list.
+    Bullets that look like forgotten tasks get a warning: those next to a checkbox, or all of them if they
+    outnumber the tasks. Pass `has_notes=True` if the format normally has many plain bullets, to turn off the
+    second warning.
     """
     top = [entry for entry in document.entries if entry.parent is None and (entry.text or entry.lines)]
     ignored = [entry for entry in top if entry not in chosen]

@@ -75,11 +75,10 @@ def read(document: Document) -> Plan:
 
 
 def _is_heading(document: Document, section: Section) -> bool:
-    """Return True if a section's title is really a heading, and not a task followed by a separator.
+    """Return True if a section's title is really a heading, and not a task followed by a `---` separator.
 
-    Markdown reads any line above `---` as a heading. Here, the dashes must also be about as long as the
-    title. For an underlined heading, a remark in `document` tells the user that the line was not read as a
-    task.
+    Dashes count as a heading's underline only if they are about as long as the title. Each underlined heading
+    is also reported to the user, through `document.remark`.
     """
     if document.lines[section.line].lstrip(" >").startswith("#"):
         return True

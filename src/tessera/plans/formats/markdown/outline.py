@@ -119,7 +119,10 @@ class _Builder:
         self.open.append(self._entry(line, marker, parent))
 
     def _enclosing(self, indent: int) -> Entry | None:
-        """Return the most recent list item that is indented at least two columns less than `indent`."""
+        """Return the list item under which a line indented by `indent` columns is nested, or None.
+
+        Nesting takes at least two extra columns.
+        """
         entry = self.last
         while entry and entry.indent + 2 > indent:
             entry = entry.parent

@@ -73,8 +73,8 @@ def _is_between(item: Item, first: str, last: str) -> bool:
 def link(document: Document, items: Sequence[Item]) -> None:
     """Add the dependencies written in each item's text, such as "depends on T002".
 
-    A dependency on an unknown id is ignored with a warning. The exception is a likely typo: an id in the
-    item's title that resembles the file's other ids. The plan is then rejected during validation.
+    A dependency on an unknown id is normally ignored with a warning. But if the id is in the item's title and
+    resembles the file's other ids, it is probably a typo, and validation later rejects the plan.
     """
     index = Index(items)
     for item in items:

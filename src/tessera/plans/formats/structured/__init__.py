@@ -28,8 +28,8 @@ FORMATS: Final = (*_JSON, *_CSV)
 def read(text: str, file: str, format: str | None = None) -> Plan | None:
     """Read a plan in one of `FORMATS`, which is detected from the content unless `format` is given.
 
-    Return None if `text` is not structured data, such as JSON or CSV. Raise `InvalidRequest` if the data is
-    malformed or matches none of `FORMATS`.
+    Return None if `text` is unstructured, such as Markdown or plain text. Raise `InvalidRequest` if it is
+    structured data that is malformed or matches none of `FORMATS`.
     """
     plan: Plan
     if format not in _CSV:

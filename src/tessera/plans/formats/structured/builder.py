@@ -40,7 +40,7 @@ class Builder:
     def add(self, entry: Entry) -> None:
         """Add an item to the plan.
 
-        An open item without a title is marked as skipped, with a warning.
+        An item that would become a task but has no title is skipped, with a warning.
         """
         item = entry.item
         item.title = " ".join(item.title.split())

@@ -44,7 +44,7 @@ def matches(columns: set[str]) -> bool:
 
 
 def read(rows: Iterable[Row]) -> Plan:
-    """Build a plan from the rows of a Jira export, including parents and blocking links."""
+    """Build a plan from the rows of a Jira export, keeping the issues' parents and dependencies."""
     builder = Builder(NAME, is_excerpt=True)
     for row in rows:
         key, number = row.text("issue_key", "work_item_key", "key"), row.text("issue_id", "work_item_id")
