@@ -41,8 +41,7 @@ def test_a_proof_leads_to_a_root_that_was_published_earlier(cli, store) -> None:
         subprocess.run([sys.executable, "verify.py", "proof", "--root", "early"], check=True)
 
     assert (
-        "Use a root that was saved after"
-        in cli("retention", "proof", "late-7", "--root", "early", code=1).stderr
+        "this task was removed later" in cli("retention", "proof", "late-7", "--root", "early", code=1).stderr
     )
     for size, expected in ((298, "--root file does not match"), (900, "exceeds the 599 entries")):
         Path("forged").write_text(Path("early").read_text().replace("\n299\n", f"\n{size}\n"))

@@ -80,7 +80,10 @@ class AppriseTransport:
 
 
 def _bodies(service: Any, title: str, sections: list[Section]) -> list[str]:
-    """Format a message for one service, and return a list with the body of each post to send."""
+    """Format an alert for one notification service, such as Slack, and return the texts to send.
+
+    A long alert may be split into several texts to fit a chat service's length limit.
+    """
     name, sent_as = str(service.service_name), service.resolve_format("text")
     if name in chat_text.HAVE_MENTIONS or sent_as == "markdown":
         sections = [Section(chat_text.without_mentions(section.text), section.link) for section in sections]

@@ -351,7 +351,10 @@ _Fault = tuple[str, list[str]]  # the reason, and the path segments from leaf to
 
 
 def _first_fault(value: object) -> _Fault | None:
-    """Find the first item in a value that JSON cannot represent."""
+    """Search `value` recursively for anything that is not valid JSON.
+
+    Return the first problem and its path, or None.
+    """
     if isinstance(value, dict):
         for key, item in value.items():
             if not isinstance(key, str):

@@ -112,7 +112,7 @@ class ChildProcess:
         return self._process.wait()
 
     def stop(self, grace_seconds: float) -> int:
-        """Send SIGTERM to the group, wait up to `grace_seconds` for the process to exit, and `reap` it."""
+        """Send SIGTERM to the child's process group, wait up to `grace_seconds`, and `reap` the child."""
         with self:
             self.signal(signal.SIGTERM)
             self.wait(grace_seconds)

@@ -13,8 +13,8 @@ def next_version(current: int | None, expected: int | None, what: str) -> int:
     if current != expected:
         state = "does not exist" if current is None else f"is at version {current}"
         raise VersionConflict(
-            f"the {what} {state}, which does not match the write's expected version: "
-            "check its current state, then retry",
+            f"the {what} {state}, but the write expected a different version: "
+            "check the current version, then retry",
             current_version=current,
         )
     return 1 if current is None else current + 1

@@ -75,9 +75,10 @@ class NeededTasks:
         )
 
     def _may_run(self, waiter: WaiterRow) -> bool:
-        """Return True if the tasks summarized by `waiter` may still need the output of a dependency.
+        """Return True if a group of waiting tasks may still need the output that they depend on.
 
-        That is the case while they are unfinished, and after they end for as long as they can be requeued.
+        `waiter` describes the group. Its tasks need the output until they have ended and can no longer be
+        requeued.
         """
         if waiter.state not in ENDED or waiter.updated_at > self._sweep.cutoff(self._tx.now):
             return True

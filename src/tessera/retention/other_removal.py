@@ -141,10 +141,10 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
 def _save_progress(
     tx: Transaction, sweep: Sweep, page: list[VersionRange], selected: list[VersionRange]
 ) -> int:
-    """Save the scan's position after deleting old versions, and return how many were deleted.
+    """Save where the scan for old versions should resume, and return how many versions were deleted.
 
     `page` lists the records or objects that were examined, and `selected` those whose old versions were
-    deleted. One transaction may not finish a page, so the scan resumes at the last entry of `selected`.
+    deleted.
     """
     number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
     if selected:

@@ -38,14 +38,14 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     if request.size is not None:
         if request.size > log.size:
             raise NotFound(
-                f"size: exceeds the {log.size} entries in this store's log of removed tasks. If the size is "
-                "from a saved root, that root is from another store, or this store is an old copy"
+                f"size: exceeds the {log.size} entries in this store's log of removed tasks. Check that "
+                "this is the right store and not an old copy, or omit `size` (`--root` on the command line)"
             )
         rows = [row for row in rows if row.leaf < request.size]
         if not rows:
             raise NotFound(
-                "size: this task is not among the first `size` entries in the log of removed tasks. "
-                "Use a root that was saved after the task was removed, or omit `size`"
+                "size: you asked for a proof from an earlier version of the log of removed tasks, but this "
+                "task was removed later. To use the current log, omit `size` (`--root` on the command line)"
             )
         peaks = b"".join(nodes.node(*peak) for peak in merkle.peaks_of(request.size))
         log = replace(log, size=request.size, peaks=peaks)

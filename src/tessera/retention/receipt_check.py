@@ -31,8 +31,8 @@ def problems(
     if log is None:
         if roots:
             raise InvalidRequest(
-                "cannot check the signed root: a root covers removed tasks, and this store has not removed "
-                "any. The root may be from another store, or this store may be an old copy"
+                "cannot check the saved root hash: it is a hash of removed tasks, but this store has never "
+                "removed any. Check that this is the right store and not an old copy"
             )
         return
     saved_roots = sorted(

@@ -91,10 +91,10 @@ class ReceiptWriter:
         key_hash: str | None,
         removed_on: int,
     ) -> None:
-        """Add a log entry whose idempotency key is already hashed and whose removal day is known.
+        """Add a deleted task's receipt (result hash) to the log, from values in their stored form.
 
-        An import uses this to copy the entries of tasks that another store has deleted. `removed_on` is in
-        days since 1970.
+        `key_hash` is the hash of the idempotency key. `removed_on` is the day the task was deleted, in days
+        since 1970. An import uses this method to copy receipts from another store.
         """
         leaf = self._tree.size
         if key_hash is not None:
@@ -108,7 +108,7 @@ class ReceiptWriter:
 
     @property
     def event_data(self) -> dict[str, object]:
-        """The size and root hash of the Merkle tree of receipts, to record in the `removed` event."""
+        """The Merkle tree's size and root hash, for the event that logs a deletion of expired data."""
         return {"receipts": self._tree.size, "root": self._tree.root().hex()}
 
     def write(self, tx: Transaction) -> None:
@@ -134,10 +134,10 @@ class ReceiptWriter:
             tx.save_all("add_receipt_node", self._nodes)
 
     def _drop_taken_keys(self, tx: Transaction) -> None:
-        """Discard the unwritten idempotency key hashes that the database already contains.
+        """Drop duplicate idempotency keys from the batch of receipts that is about to be written.
 
-        The affected receipts are still written, but without a key. Such duplicates can occur after importing
-        data from another store.
+        A key is a duplicate if its hash is already in the database, which can happen after an import. Its
+        receipt is still written, without the key.
         """
         taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
         leaves = {key.leaf for key in self._keys if key.key in taken}

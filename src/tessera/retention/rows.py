@@ -52,11 +52,10 @@ class EndedTask(Row, frozen=True):
 
 
 class WaiterRow(Row, frozen=True):
-    """A summary of the tasks that depend on the task with row id `serial`, or are its parent.
+    """A group of tasks that may still need the output of the task with row id `serial`.
 
-    Retention uses this to decide whether that task's output is still needed. There is one row for each
-    combination of `queue`, `state` and `is_dismissed`. `updated_at` is the latest change to any task in the
-    group.
+    A task's output is used by its parent and its dependents. Those tasks are grouped by `queue`, `state` and
+    `is_dismissed`. `updated_at` is the time of the latest change in the group.
     """
 
     serial: int

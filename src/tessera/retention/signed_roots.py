@@ -44,7 +44,10 @@ def public_key(secret: bytes, origin: str) -> str:
 
 
 def signed(root: Root, secret: bytes) -> str:
-    """Sign a Merkle tree's root with the private key `secret`, and return it as a C2SP signed note."""
+    """Sign a Merkle tree's root with the private key `secret`, and return the signed text.
+
+    The text is in the "signed note" format of transparency logs (c2sp.org/signed-note).
+    """
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
     body = f"{root.origin}\n{root.size}\n{b64encode(root.hash).decode()}\n"

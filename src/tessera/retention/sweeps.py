@@ -64,7 +64,10 @@ class RetentionPeriods:
         self.data_types = {row.what for row in rows}
 
     def has(self, what: str, name: str) -> bool:
-        """Return True if this data type and name have their own retention period, not just a default."""
+        """Return True if a retention period is set for exactly this data, ignoring defaults.
+
+        For example, `has("tasks", "builds")` asks about the tasks in the queue `builds`.
+        """
         return (what, name) in self._periods
 
     def period_us(self, what: str, name: str) -> int | None:
@@ -73,10 +76,7 @@ class RetentionPeriods:
 
 
 def periods(tx: Transaction) -> RetentionPeriods:
-    """Load all retention periods.
-
-    If the store has any transcripts, the result also includes their default period of 30 days.
-    """
+    """Load all retention periods. Transcripts are kept for 30 days unless configured otherwise."""
     defaults = [_TRANSCRIPTS_DEFAULT] if tx.one("last_task_with_transcript").value else []
     return RetentionPeriods([*defaults, *tx.all("retention_terms")])
 

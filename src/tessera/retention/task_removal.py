@@ -196,9 +196,8 @@ def _save_receipts(
 ) -> list[str]:
     """Record the result hashes and final states of the tasks in `to_remove` in `receipts`.
 
-    A result whose output expired earlier was recorded at that time, so it is skipped here. Return the ids of
-    the tasks with skipped results. Their existing receipts carry the earlier removal date, which the caller
-    must update.
+    Return the ids of the tasks that already have a receipt because their output was deleted earlier. The
+    caller must set the removal date of those receipts to today.
     """
     by_task: dict[int, list[KeptResult]] = {}
     for result in results:

@@ -37,12 +37,12 @@ def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> di
 
 
 def expand(store: Tessera, prefix: str) -> str:
-    """Return the full id of the only task whose id starts with `prefix`.
+    """Expand an abbreviated task id to the full id.
 
-    If `prefix` is already a full id, or matches no task, it is returned unchanged.
+    Return `prefix` unchanged if it is already a full id, or if no id starts with it.
 
-    Raise `NotFound`, listing the candidates, if several tasks match. A prefix cannot split a number in a
-    custom id: `job-1` raises `NotFound` instead of selecting `job-10`.
+    Raise `NotFound`, listing the candidates, if `prefix` is ambiguous. That includes a prefix that ends in
+    the middle of a number, so `job-1` never expands to `job-10`.
     """
     if not is_unknown(store, prefix):
         return prefix

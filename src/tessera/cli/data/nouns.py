@@ -1,4 +1,4 @@
-"""The `tessera nouns` commands, which search and read stored JSON documents and files."""
+"""The `tessera nouns` search commands. A "noun" is a stored JSON document or file."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def stores(response: models.Stores) -> Renderable:
 
 @view
 def published(response: models.Published) -> Renderable:
-    """Render only a published item's cursor, for use in shell scripts."""
+    """Render the cursor (position) of a new feed item as bare text, for shell scripts."""
     return Text(str(response.cursor))
 
 

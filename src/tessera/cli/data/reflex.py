@@ -48,7 +48,7 @@ def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected
     from tessera.recall.index_words import phrases
 
     if not phrases(trigger):
-        raise InvalidRequest("TRIGGER: must contain at least one word, because searches match its words")
+        raise InvalidRequest("TRIGGER: describe the situation in words, such as 'the build is failing'")
     emit(store.put_record(REFLEXES, key, {"trigger": trigger, "step": step}, expected_version))
 
 

@@ -1,4 +1,4 @@
-"""The `retention` commands, which set how long data is kept and print proofs for removed tasks."""
+"""The `retention` commands, which set how long data is kept and audit deleted tasks' results."""
 
 from __future__ import annotations
 

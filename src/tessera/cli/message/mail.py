@@ -117,10 +117,10 @@ def sent(
 
 
 def _check_recipient(mail: Mail, sender: str, to: str) -> None:
-    """Raise `UsageError` if `tessera message sent --to` was given an address instead of an agent id.
+    """Check that `to`, the recipient used to filter a list of sent mail, is an agent id.
 
-    The filter matches only permanent ids, so an address such as `dev4.reviewer` would silently match nothing.
-    A value that identifies no agent at all prints a warning.
+    Raise `UsageError` for an address such as `dev4.reviewer`, which would silently match nothing. Print a
+    warning if `to` identifies no agent at all.
     """
     from tessera.messages.errors import AmbiguousAgent
 

@@ -34,7 +34,7 @@ def certain_count(history: json_rows.SentMessages) -> int:
 
 
 def coverage(value: json_rows.Coverage | None) -> str:
-    """Describe how complete an agent's record of sent messages is."""
+    """Describe which period an agent's history of sent messages covers, such as "since TIME"."""
     if isinstance(value, json_rows.Since):
         return f"since {value.since}"
     if isinstance(value, json_rows.Partial):

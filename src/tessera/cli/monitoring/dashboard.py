@@ -226,8 +226,7 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
 def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
     """Yield dashboard rows for blocked tasks, grouped by queue and by type of problem.
 
-    A blocked task is waiting for a problem to be fixed, and each of `questions` reports one such task. Only
-    the row for failing tests on the target branch lets the user type an answer.
+    Each of `questions` asks the user to fix a problem that blocks one task, such as a failed setup command.
     """
     groups: dict[tuple[str, blockers.Kind | None], list[models.Question]] = {}
     for question in questions:

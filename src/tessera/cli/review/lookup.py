@@ -62,7 +62,7 @@ class Pending:
 
     @property
     def task_id(self) -> str:
-        """The id of the originally enqueued task whose branch is under review."""
+        """The id of the user's task that produced the branch, not of a later retry or revision."""
         return self.review.authors[0]
 
     def require_commit(self, commit: str | None) -> None:

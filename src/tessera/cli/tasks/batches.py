@@ -102,8 +102,8 @@ def enqueue_batch(
     In CSV, all other columns become the brief. To depend on an earlier task in the file, put its task_id in
     depends_on.
 
-    --queue, --kind and --effect set defaults. With any of these options, a JSON object may omit `brief`. Its
-    keys are then treated like CSV columns, so the JSON-only fields become part of the brief.
+    --queue, --kind and --effect set defaults. With any of these options, a JSON object may omit `brief`. The
+    brief is then built from all keys except the required and optional fields above.
 
     FILE can also be a plan in any format that `tessera up` reads, such as a Markdown checklist or a Jira
     export. A plan requires --queue. Each open item becomes a task with its dependencies and the brief {"do":

@@ -37,7 +37,7 @@ class Mark(click.ParamType[tuple[str, int]]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[str, int]:
-        """Parse `PREFIX` or `PREFIX:COUNT`."""
+        """Parse the value of `--continue` into a task id prefix and the number of tasks already stored."""
         found = _RUN.fullmatch(str(value))
         if found is None:
             self.fail(f"{value!r} is not a mark printed by an interrupted run", param, ctx)
@@ -166,7 +166,7 @@ def _batches(tasks: Iterable[EncodedTask]) -> Iterator[list[EncodedTask]]:
 
 
 def _with_places(detail: str, batch: list[EncodedTask]) -> str:
-    """Add line or row numbers to an error that mentions `tasks[N]`."""
+    """Extend the error message `detail` with where each task it mentions is in the input file."""
     indexes = dict.fromkeys(int(index) for index in _PLACE.findall(detail))
     places = [f"tasks[{index}] is in {batch[index].place}" for index in indexes if index < len(batch)]
     return f"{detail} ({', '.join(places)})" if places else detail

@@ -78,7 +78,7 @@ def cancelled(answer: models.CancelledTasks) -> Renderable:
 
 @view
 def dismissed(answer: models.Dismissed) -> Renderable:
-    """Render the number of dismissed tasks and the undo command."""
+    """Render how many failed tasks were marked as needing no retry, and the command to undo that."""
     return _changed(answer, f"{len(answer.dismissed)} dismissed.", answer.dismissed)
 
 

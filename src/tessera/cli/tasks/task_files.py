@@ -141,11 +141,7 @@ def _with_integer_priority(task: Any) -> Any:
 
 
 def _is_json(beginning: str) -> bool:
-    """Return True if a file that starts with `beginning` should be read as JSON instead of CSV.
-
-    A file is JSON if it starts with `{` or `[`. A first line such as `2024` also counts as JSON, unless a CSV
-    header row follows it.
-    """
+    """Guess from the `beginning` of a file whether the file is JSON (True) or CSV (False)."""
     text = beginning.lstrip()
     if not text or text[0] in "{[":
         return True

@@ -144,9 +144,9 @@ def has_header(beginning: str) -> bool:
 def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
     """Find the CSV header row, and return the separator, the row's number and the column names.
 
-    The header is recognized by its `queue` and `kind` columns. `given` names the fields that were set on the
-    command line, which need no column. With both `--queue` and `--kind`, the header may have to be guessed
-    from the file's layout.
+    The header is recognized by its `queue` and `kind` columns. Either column may be absent if `given`, the
+    set of fields passed on the command line, includes it. If both are absent, the header is guessed from the
+    file's layout.
     """
     required = REQUIRED - given
     found = _row_naming(REQUIRED, beginning) or (

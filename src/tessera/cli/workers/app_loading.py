@@ -30,7 +30,7 @@ def load_app(address: str) -> App:
         raise click.UsageError(f"{problem}. {advice}")
     if not app.tasks:
         raise click.UsageError(
-            f"{address} has no task functions. Import the modules that define your tasks from {source}."
+            f"{address} has no task functions. Edit {source} to import the modules that define your tasks."
         )
     return app
 

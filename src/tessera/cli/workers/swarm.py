@@ -135,10 +135,9 @@ def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:
 
 
 def _service_key(url: str, key_file: str | None) -> str | None:
-    """Return the API key in `key_file` if `url` is the URL of a Tessera service, or else None.
+    """Return the API key for connecting to `url`, read from `key_file`.
 
-    `tessera up` and `tessera down` open a file or database directly, with full access. In that case, the key
-    is meant only for the workers.
+    Return None if there is no `key_file`, or if `url` is a file or database, which is opened without a key.
     """
     from tessera.core.store_urls import is_service
 

@@ -88,7 +88,7 @@ def for_agents(
         resumes = tuple(msgspec.json.decode(text, type=Agents) for text in flags.resume)
     except msgspec.DecodeError as error:
         raise InvalidRequest(
-            f'--resume takes an [[agents]] table of swarm.toml as JSON, like {{"program": "codex"}}: {error}'
+            f'--resume takes an agent\'s settings as a JSON object, such as {{"program": "codex"}}: {error}'
         ) from None
     return WorkerSpec(
         name,
