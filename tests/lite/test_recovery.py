@@ -217,7 +217,7 @@ def test_role_that_excludes_the_payer_fails_the_claim(store: Tessera) -> None:
     """If the role's accounts exclude the store's payer, the claim fails without sending a message."""
     set_up_workspace(store, accounts=["0.0.7"])
     task_id = put(store)
-    with pytest.raises(Unavailable, match="accepts claims only from other senders"):
+    with pytest.raises(Unavailable, match="is not on the agent role's allowlist"):
         store.claim_next("drafts", "agt_ann", "once")
     assert messages(store) == []
     assert store.task(task_id).state == "ready"

@@ -221,7 +221,7 @@ def test_claims_are_compared(verifier: str, tmp_path: Path) -> None:
         assert why in line
     assert "agent_id" not in verdict([{**listed[0], "agent_id": "agt_9"}, *listed[1:]], *files[:2])
     under_way = {**listed[0], "state": "reserved", "proof": None}
-    assert "FAILED row 1: clm_00000001 won the task in the log, but" in verdict([under_way, *listed[1:]])
+    assert "FAILED row 1: clm_00000001 was the first claim on its task" in verdict([under_way, *listed[1:]])
     claims.write_text(json.dumps({"claims": [{**listed[0], "state": "void"}, *listed[1:]]}))
     code, text = run_verifier(verifier, tmp_path, topic, *files)
     assert (code, text.splitlines()[2].partition(", ")[2]) == (0, "void: it got no lease")
@@ -257,7 +257,8 @@ def test_saved_hash_detects_truncation(verifier: str, tmp_path: Path) -> None:
     code, shorter = run_verifier(verifier, tmp_path, LONG[:8], "--last-hash", kept)
     assert (code, shorter.splitlines()[-1]) == (
         1,
-        "FAILED row 9: no earlier row has the --last-hash value: the log was cut short or rewritten",
+        "FAILED the log ends at row 8 without reaching the --last-hash value, so it was cut short or "
+        "rewritten",
     )
 
 

@@ -178,7 +178,7 @@ NODES: dict[str, tuple[Damage, str]] = {
     "with a lost predecessor": (lambda s: relink(s, 1, previous="0" * 64), "commits/0+.json is missing"),
     "that ends too early": (
         lambda s: relink(s, 1, previous=None),
-        "the history has 1 fewer",
+        "counts 3, but the history has only 2",
     ),
     "that goes on too far": (lambda s: relink(s, 2, previous="0" * 64), "including commits/000"),
     "for one row twice": (lambda s: relink(s, 1, **same_row(s)), "lists a message twice"),

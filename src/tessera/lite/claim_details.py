@@ -18,7 +18,7 @@ from tessera.storage.port import Transaction
 def claimed(tx: Transaction, task: TaskRow, claim: ClaimRow, brief: Brief) -> Claimed:
     """Build the response to a successful claim, with the lease and the task's content.
 
-    If the task's stored input is corrupt, the response has an empty title, brief and input.
+    If the task's stored input is corrupt, the fields `title`, `brief` and `input` are left empty.
     """
     details = brief_details.of_stored_brief(brief.text)
     contents = leases.contents(tx, task, brief)

@@ -81,9 +81,9 @@ class Commitments:
         return _commitment(self._secret, kind, name)
 
     def topic(self, role_id: str) -> str:
-        """Derive a stable id, of the form `0.0.N`, for the log of claims on one agent role's tasks.
+        """Derive the id of the local log in which agents with the role `role_id` claim tasks.
 
-        This id is used when the log is kept in the store.
+        The id is stable, and looks like a topic id on the Hedera ledger, such as `0.0.1234`.
         """
         return f"0.0.{int(self.of('topic', role_id)[:12], 16)}"
 

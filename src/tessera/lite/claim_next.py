@@ -74,8 +74,8 @@ def _contend(reserved: Reserved, log: OrderedLog) -> Operation[Settled | None]:
     if reserved.accounts and (yield from log.payer()) not in reserved.accounts:
         yield VerbStep(settle_claim, Settle(claim.claim_id, None, None))
         raise Unavailable(
-            "cannot claim the task, because its role accepts claims only from other senders: add this "
-            "store's account id to the role's `accounts`",
+            "cannot claim the task, because the account that Tessera uses to log claims is not on the "
+            "agent role's allowlist: add the account's id to the role's `accounts`",
             definite=True,
         )
     try:

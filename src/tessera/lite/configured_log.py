@@ -18,9 +18,10 @@ if TYPE_CHECKING:
 
 
 def open_log(runtime: Runtime) -> OrderedLog:
-    """Open the ordered log that `TESSERA_LITE_LOG` selects.
+    """Open the log that records which agent claimed each task first.
 
-    Raises `InvalidRequest` if the log's settings are invalid.
+    `TESSERA_LITE_LOG` selects the backend: Tessera's database or the public Hedera ledger. Raises
+    `InvalidRequest` if the settings are invalid.
     """
     settings = _settings()
     if settings.lite_log == "local":
@@ -31,14 +32,14 @@ def open_log(runtime: Runtime) -> OrderedLog:
 
 
 def open_local_log() -> OrderedLog:
-    """Return the log of task claims that is kept in the store's own tables."""
+    """Return the database-backed log that records which agent claimed each task first."""
     from tessera.lite.local_log import LOCAL  # imported lazily: ordinary claims do not need it
 
     return LOCAL
 
 
 def lazy_log(runtime: Runtime) -> LazyLog:
-    """Return a proxy that opens the configured log on first use."""
+    """Return the log that records which agent claimed each task first, without opening it yet."""
     return LazyLog(partial(open_log, runtime), _settings)
 
 

@@ -65,10 +65,10 @@ def define_workspace(
 
 
 class RoleDefinition(Struct, frozen=True):
-    """A `DefineRole` request, plus the service setting that is needed to validate its `topic_id`.
+    """A `DefineRole` request, plus where the service logs task claims.
 
-    `is_local` is True if the service logs task claims in its own database, and False if it uses the public
-    Hedera ledger.
+    `is_local` is True for the service's own database, and False for the public Hedera ledger. On Hedera, a
+    new role needs a `topic_id`.
     """
 
     request: DefineRole

@@ -21,10 +21,10 @@ from tessera.storage.port import Transaction
 
 
 def topic_messages(request: TopicRows, log: OrderedLog = LOCAL) -> Operation[TopicMessages]:
-    """Return one page of a role's claim log.
+    """Return one page of the log of agents' attempts to claim tasks.
 
-    The log records each attempt by an agent to claim one of the role's tasks. The page starts after the
-    sequence number `after`. Requires an admin key, or a key of the role's workspace (tenant).
+    Each agent role, such as `reviewer`, has its own log. The page starts after the sequence number `after`.
+    Requires an admin key, or a key of the role's workspace (tenant).
 
     Messages have the same format as on the public Hedera ledger. If the log is kept there but the service is
     not configured for Hedera, the request fails with `unavailable`.

@@ -34,7 +34,10 @@ log = logging.getLogger("tessera.lite")
 
 
 class HederaLog:
-    """An `OrderedLog` on a Hedera network. All network calls run outside the store's transactions."""
+    """A log on the public Hedera ledger that records which agent claimed each task first.
+
+    All network calls run outside the store's transactions.
+    """
 
     is_local = False
     contests = CONTESTS_PER_CLAIM
@@ -144,9 +147,9 @@ class HederaLog:
                     log.error("topic %s: node and mirror disagree on row %d", topic_id, row.sequence_number)
                 elif placed is not None and row.sequence_number == placed.sequence_number:
                     raise Unavailable(
-                        "cannot confirm the claim, because Hedera's read API shows a different message in "
-                        "its place: check that TESSERA_LITE_MIRROR and TESSERA_HEDERA_NETWORK refer to the "
-                        "same network"
+                        "the task claim was written to the Hedera ledger, but reading it back returned "
+                        "different data: check that TESSERA_LITE_MIRROR and TESSERA_HEDERA_NETWORK refer to "
+                        "the same network"
                     )
         return None
 

@@ -115,7 +115,7 @@ def save_response(
 ) -> None:
     """Store the response to a claim that got no lease, so that a repeated request gets the same response.
 
-    `Rejected` is kept for a day. `NoTasks` and `Missed` are kept for their `retry_after_seconds`.
+    A rejection is kept for a day. Any other response is kept for its `retry_after_seconds`.
     """
     seconds = CLAIM_REPLAY_SECONDS if isinstance(answer, Rejected) else answer.retry_after_seconds
     save_request(

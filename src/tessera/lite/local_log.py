@@ -63,7 +63,7 @@ class LocalLog:
         return (yield ReadStep(_READ, ReadTopic(topic_id, after, limit)))
 
     def payer(self) -> Operation[str]:
-        """Return this store's account id (`0.0.N`), which the log records as each claim's sender."""
+        """Return the sender id stamped on every entry that this store appends, such as `0.0.1234`."""
         return (yield ReadStep(_PAYER, Nothing()))
 
     def make_topic(self) -> Operation[str]:
@@ -139,7 +139,7 @@ class _TopicTail:
             self._rows += _read(tx, topic_id, self._loaded_after, ROWS_PER_APPEND_MAX)
 
     def put(self, message: bytes, consensus_ns: int) -> _Placed:
-        """Add a message to the topic in memory and return its row."""
+        """Give `message` the next sequence number and hash, and return the row for the caller to store."""
         payer, topic, number = entity(self._payer), entity(self._topic_id), self._number + 1
         digest = running_hash(self._running_hash, payer, topic, consensus_ns, number, message)
         row = _Placed(number, consensus_ns, self._payer, message, digest, self._topic_id)
@@ -191,7 +191,7 @@ def own_account(tx: Transaction, runtime: Runtime, caller: Caller, request: Noth
 
 @lru_cache(maxsize=64)
 def account_of(store_id: str) -> str:
-    """Derive a Hedera-style account id (`0.0.N`) from 48 bits of the SHA-256 of `store_id`."""
+    """Derive the id that marks a store as the sender of its log entries, such as `0.0.1234`."""
     return f"0.0.{int.from_bytes(hashlib.sha256(store_id.encode()).digest()[:6], 'big')}"
 
 

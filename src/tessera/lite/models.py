@@ -85,8 +85,8 @@ class DefineRole(Model, frozen=True):
             unless the service is configured for the Hedera ledger.
         lease_seconds: The default lease duration for the role's tasks. If null, the queue's
             setting applies.
-        accounts: The ids of the senders, such as `0.0.1234`, whose claims count as valid, with or
-            without Hedera. By default, only this store's own claims count.
+        accounts: The accounts that are trusted to write to the role's log, such as `0.0.1234`.
+            Entries from other accounts are ignored. Default: the account that Tessera writes with.
     """
 
     workspace_id: WorkspaceId
@@ -354,7 +354,7 @@ class InitialTransaction(Answer, frozen=True):
 
 
 class ChunkInfo(Answer, frozen=True):
-    """A chunk's position within a longer message. Claim messages always fit in one chunk."""
+    """The position of one chunk in a message that was split up. Tessera's messages have one chunk."""
 
     number: int
     total: int
@@ -411,10 +411,10 @@ class TopicMessages(Answer, frozen=True):
 
 
 class TopicRows(Model, frozen=True):
-    """A request for one page of a role's claim log.
+    """A request for one page of the log of agents' attempts to claim tasks.
 
-    The log records each attempt by an agent to claim one of the role's tasks. `after` is the sequence number
-    to start after. `workspace_id` is required if `role_id` exists in several workspaces.
+    Each agent role, such as `reviewer`, has its own log. `after` is the sequence number to start after.
+    `workspace_id` is required if `role_id` exists in several workspaces.
     """
 
     role_id: KnownId
@@ -428,7 +428,7 @@ class TopicVerified(Answer, frozen=True):
 
     Attributes:
         rows: The number of log entries checked.
-        contests: The number of winning claims in the log.
+        contests: The number of races for a task in the log. A race has one or more claims.
         claims: The number of stored claims that were compared with the log.
         unseen: The number of stored claims that have not appeared in the log yet.
         finding: The first problem found, if any.
@@ -447,14 +447,20 @@ class TopicVerified(Answer, frozen=True):
 
 
 class TopicsVerified(Answer, frozen=True):
-    """The results of auditing the claim logs. `ok` is true if all were read and are valid."""
+    """The results of auditing several topics (logs of which agent claimed which task).
+
+    `ok` is true if every topic could be read and is valid.
+    """
 
     ok: bool
     topics: list[TopicVerified]
 
 
 class WorkspaceSecret(Answer, frozen=True):
-    """The secret key, in hex, for the hashes that replace ids in a workspace's audit log."""
+    """A workspace's secret key, in hex.
+
+    Ids in the workspace's audit log are hashed with this key, so an auditor needs it to check them.
+    """
 
     workspace_id: str
     secret: str

@@ -82,7 +82,7 @@ class LazyLog:
 
     @property
     def contests(self) -> int:
-        """The maximum number of tasks that an agent may compete for in one `claim_next` call."""
+        """The number of tasks that one `claim_next` call tries if other agents keep claiming them first."""
         return self._settings().lite_contests
 
     def enter(self, topic_id: str, message: bytes, after: int) -> Operation[AppendResult]:
@@ -103,7 +103,7 @@ class LazyLog:
         return self._log().make_topic()
 
     def payer(self) -> Operation[str]:
-        """Return the account id under which this store writes to the log."""
+        """Return the sender id stamped on every entry that this store appends, such as `0.0.1234`."""
         return self._log().payer()
 
     def close(self) -> None:

@@ -44,7 +44,7 @@ class InterruptedClaim(Struct, frozen=True):
 
     Attributes:
         claim: The stored claim, whose outcome has not been recorded.
-        accounts: The senders whose entries in the claim log count. Empty means only this store.
+        accounts: The accounts trusted to write to the claim log. If empty, only Tessera's own.
         is_local: True if the claim log is in the store, and False if it is on the Hedera ledger.
     """
 
@@ -63,11 +63,12 @@ class RecoveryWork(Struct, frozen=True):
 def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
     """Resolve task claims that are still unfinished after a minute, for example after a crash.
 
-    Agents claim a task by writing to a shared log, and the earliest claim gets the lease. The winner can
-    fetch its lease by retrying with the same idempotency key.
+    Agents claim a task by writing to a shared log. Each unfinished claim is looked up there:
 
-    If a claim is missing from the log, it is cancelled along with its unfinished rivals, and agents can claim
-    the task again. If the log cannot be read, the claim is left for the next run.
+    - If it is the earliest claim on its task, its agent gets the lease. The agent can fetch the
+      lease by retrying with the same idempotency key.
+    - If it is missing, all claims in progress on that task are cancelled, and agents can try again.
+    - If the log cannot be read, the claim is left for the next run.
 
     This also deletes expired idempotency records, and checks recent claims against the log's hashes.
     """
@@ -141,8 +142,8 @@ def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) ->
 def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
     """Work out whether `claim` was the first claim on its task, and return the outcome to store.
 
-    `rows` are entries from the log of task claims. Unless the last entry belongs to `claim`, the claim is
-    treated as never sent.
+    The caller reads the shared log until it finds `claim`, and passes the entries as `rows`. If it never
+    found `claim`, the claim is treated as never sent.
     """
     message = decode(claim.message.encode())
     if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):

@@ -69,7 +69,7 @@ class Reserved(Struct, frozen=True):
 
     Attributes:
         task: The hashed task id, as it appears in the log.
-        accounts: The senders whose log entries count. Empty means only this store.
+        accounts: The accounts trusted to write to the log. If empty, only Tessera's own.
     """
 
     claim: ClaimRow

@@ -102,7 +102,7 @@ class TopicRow(Row, frozen=True):
 
 
 class TopicMessageRow(Row, frozen=True):
-    """One entry in the store's append-only log of task claims."""
+    """One stored message in a topic: an append-only log of agents' attempts to claim tasks."""
 
     sequence_number: int
     consensus_ns: int
@@ -114,7 +114,7 @@ class TopicMessageRow(Row, frozen=True):
 class RoleTopic(Row, frozen=True):
     """An agent role, such as `reviewer`, and the id of its log of task claims (`topic_id`).
 
-    `accounts` is a JSON array of the senders whose log entries count, such as `["0.0.1234"]`.
+    `accounts` is a JSON array of the accounts trusted to write to that log, such as `["0.0.1234"]`.
     """
 
     topic_id: str
@@ -148,7 +148,10 @@ class PlacedClaim(Row, frozen=True):
 
 
 class PendingProof(Row, frozen=True):
-    """A stored task claim that has not been compared with its entry in the audit log yet."""
+    """The position and hash of an audit log entry, not yet verified against the log itself.
+
+    The entry records an agent's attempt to claim a task.
+    """
 
     claim_id: str
     message: str

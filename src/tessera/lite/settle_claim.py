@@ -55,10 +55,10 @@ class Settled(Struct, frozen=True):
 
 
 def settle_claim(tx: Transaction, runtime: Runtime, caller: Caller, settle: Settle) -> Settled:
-    """Record a claim's outcome, and lease the task to the agent if its claim came first.
+    """Finish an agent's attempt to claim a task: grant the lease, or record that the attempt failed.
 
-    The lease can still be refused, for example if the queue was paused meanwhile. Agents must then claim the
-    task again. A claim whose outcome is already recorded is left unchanged.
+    The lease goes to the agent whose claim is first in the shared log. Even that agent can be refused, for
+    example if the queue was paused meanwhile. An attempt that is already finished is left unchanged.
     """
     claim: ClaimRow = tx.one("claim_named", claim_id=settle.claim_id)
     if claim.state != RESERVED:

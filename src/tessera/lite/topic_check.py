@@ -81,9 +81,10 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that the store knows the first claim on each task in the page last passed to `rows()`.
+        """Check that no winning claim is missing from the store. Return the first problem, or None.
 
-        `known` holds the ids of the stored claims. Return a description of the first problem, or None.
+        A claim wins if it is the first to request a task. `known` holds the ids of the stored claims. Only
+        the log entries from the latest call to `rows()` are checked.
         """
         for claim_id in self.contested:
             if claim_id not in known:

@@ -33,9 +33,10 @@ def is_local_topic(tx: Transaction, workspace_id: str, role_id: str, topic_id: s
 
 
 def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
-    """Choose the backend for reading a topic (message stream): the store's own tables, or `log`.
+    """Return a client that can read a topic (message stream), or None if none is configured.
 
-    Return None if the topic is remote but `log` is local.
+    A local topic is read from the database. A topic on the Hedera ledger is read through `log`, which must
+    then be a Hedera client.
     """
     if topic_is_local:
         return LOCAL
@@ -43,9 +44,10 @@ def log_for(log: OrderedLog, topic_is_local: bool) -> OrderedLog | None:
 
 
 def require_log(log: OrderedLog, topic_is_local: bool) -> OrderedLog:
-    """Choose the backend for reading a topic (message stream): the store's own tables, or `log`.
+    """Return a client that can read a topic (message stream).
 
-    Raises `Unavailable` if the topic is remote but `log` is local.
+    A local topic is read from the database. A topic on the Hedera ledger is read through `log`. Raises
+    `Unavailable` if that requires Hedera and `log` is not a Hedera client.
     """
     found = log_for(log, topic_is_local)
     if found is None:

@@ -51,7 +51,10 @@ class ProofsAfter(Struct, frozen=True):
 
 
 class VerifiedProof(Struct, frozen=True):
-    """A stored claim that matches its entry in the claim log, with that entry's timestamp."""
+    """The result of confirming that an agent's claim on a task appears in the audit log.
+
+    `consensus_timestamp` is the time of the log entry.
+    """
 
     claim_id: str
     consensus_timestamp: str
@@ -139,7 +142,7 @@ def _chain(topic_id: str, start: VerifiedPlace | None) -> Chain:
 
 
 def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[str]:
-    """List the ids of the claim logs (topics) that have claims waiting to be verified."""
+    """List the ids of the topics (audit logs) that still need to be compared with the database."""
     grants.require_admin(caller)
     return [row.value for row in tx.all("topics_pending")]
 
@@ -147,8 +150,8 @@ def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: N
 def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: ProofsAfter) -> PendingProofs:
     """Return the next page of proofs that have not been verified yet.
 
-    A proof is the stored position and hash of a task claim's log entry. The result also includes the last
-    verified entry before the page, from which the hash chain can be continued.
+    When an agent claims a task, an entry is added to an audit log. A proof is the position and hash of that
+    entry. The result also includes the last verified entry before the page, to continue the hash chain from.
     """
     grants.require_admin(caller)
     proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)
@@ -160,7 +163,7 @@ def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: P
 
 
 def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: list[VerifiedProof]) -> None:
-    """Mark task claims as verified, unless they already are."""
+    """Record that the proofs in `request` match the audit log. Skip any that are already verified."""
     grants.require_admin(caller)
     new = [
         proof for proof in request if tx.one("claim_named", claim_id=proof.claim_id).proof_status == "pending"

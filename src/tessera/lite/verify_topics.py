@@ -36,7 +36,7 @@ _UNREAD: Final = (
 
 
 class SequenceRange(Struct, frozen=True):
-    """A range of a topic's sequence numbers, from `after + 1` to `through`."""
+    """A range of entries in the audit log `topic_id`, numbered from `after + 1` to `through`."""
 
     topic_id: str
     after: int
@@ -44,7 +44,7 @@ class SequenceRange(Struct, frozen=True):
 
 
 class LocatedTopic(Struct, frozen=True):
-    """A log of task claims (a topic), and whether it is kept in the store's own tables."""
+    """A topic (log of task claims) and its location: the local database or the Hedera ledger."""
 
     topic: RoleTopic
     is_local: bool
@@ -63,9 +63,7 @@ def verify_topics(
     """
     topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
     if topic_id is not None and not topics:
-        raise NotFound(
-            "this store has no log of task claims with that topic id: omit the id to verify all logs"
-        )
+        raise NotFound("this store has no topic (audit log) with that id: omit the id to verify all topics")
     found = []
     for located in topics:
         topic_log = log_for(log, located.is_local)
@@ -132,10 +130,10 @@ def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback)
 
 
 def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
-    """Check `claims` whose entries were not found because the log of task claims ended too early.
+    """Decide whether `claims`, which point past the end of the audit log, indicate data loss.
 
-    That is normal for new claims, since reads can lag behind writes, so return `(len(claims), None)`. But if
-    one of the claims was verified earlier, the log has lost data. In that case, return `(0, error message)`.
+    New claims can do so harmlessly, because reads lag behind writes. If all are new, return `(len(claims),
+    None)`. If one was seen in the log before, return `(0, error message)`.
     """
     for claim in claims:
         if claim.proof_status != PENDING:
@@ -165,9 +163,9 @@ def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 
 
 def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
-    """Return the position of the last entry in an audit log that a stored task claim refers to.
+    """Return the highest sequence number that the database has recorded for an audit log, or 0.
 
-    `request` is the log's id. Return 0 if no claim refers to the log.
+    `request` is the log's topic id.
     """
     grants.require_admin(caller)
     return tx.one("last_place", topic_id=request).value

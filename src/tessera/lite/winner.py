@@ -28,7 +28,7 @@ _LATE_NS = CLAIM_MESSAGE_SECONDS_MAX * SECOND_NS
 
 
 class Won(Struct, frozen=True, gc=False):
-    """The claim that won a task, with the sequence number of its log entry."""
+    """The earliest claim on a task, with its position in the log that agents write their claims to."""
 
     claim: LiteClaim
     sequence_number: int
@@ -59,10 +59,7 @@ class Winners:
         self.found: dict[Contest, Won] = {}
 
     def see(self, sequence_number: int, claim: LiteClaim) -> bool:
-        """Record a valid claim, and return True if it is the earliest so far among its rivals.
-
-        Rivals are claims that ask for the same lease: the same task and the same next fencing token.
-        """
+        """Record a valid claim. Return True if it is the earliest so far for its task and fencing token."""
         contest = (claim.task, claim.fencing_token)
         best = self.found.get(contest)
         if best is not None and best.sequence_number <= sequence_number:
@@ -92,7 +89,8 @@ def winner(
     `task` (the hashed task id) and `fencing_token` identify the lease. `rows` are log entries. They must have
     no gaps, and must start at or before the first claim for this lease.
 
-    Entries that are malformed, arrived late or have a sender outside `trusted` are ignored.
+    Entries are ignored if they are malformed, come from a sender outside `trusted`, or took longer than
+    `CLAIM_MESSAGE_SECONDS_MAX` to reach the log.
     """
     commitment = task.encode()  # rows without this commitment need not be decoded
     return winners((row for row in rows if commitment in row.message), trusted).get((task, fencing_token))

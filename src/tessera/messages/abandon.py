@@ -69,8 +69,8 @@ def _in_flight(ledger: Ledger) -> Record:
     intent.require_consistent()
     if ledger.row(intent.record.filename) is not None:
         raise InvalidState(
-            f"nothing to abandon: message {intent.record.filename} was already delivered, and the agent can "
-            "keep sending"
+            f"nothing to abandon: message {intent.record.filename} was already delivered, so it does not "
+            "block the agent's later messages"
         )
     return intent.record
 

@@ -1,4 +1,4 @@
-"""Look up agents and open their mailboxes in the catalog, the root directory of all mail."""
+"""Look up agents and open their mailboxes. The "catalog" is the directory that holds all mail."""
 
 from __future__ import annotations
 

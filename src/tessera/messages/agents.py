@@ -1,4 +1,4 @@
-"""Read the agents that can exchange mail. Each has a directory with an `agent.json` file."""
+"""Load the `agent.json` files that describe the agents that can exchange mail."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
 
     @property
     def known_id(self) -> str:
-        """The agent's id, or its older `<host>.<identity>` name if it was created before ids existed."""
+        """The agent's id. For an agent that predates ids, this is the name `<host>.<identity>`."""
         return self.id or self.legacy_identity
 
     @property

@@ -120,7 +120,7 @@ def split(bus_address: str) -> tuple[str, str]:
 
 @contextmanager
 def _locked(catalog: Catalog) -> Iterator[tuple[Directory, Book]]:
-    """Context manager that locks the mail directory, and yields that directory and its agents."""
+    """Context manager that locks the mail directory. Yields the directory and the address book."""
     try:
         root = catalog.make()
         with file_lock.exclusive(root, catalog.runtime):

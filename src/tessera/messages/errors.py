@@ -40,7 +40,7 @@ class AmbiguousAgent(TesseraError):
 
 
 class Unattributed(TesseraError):
-    """It is unclear which agent a message's address refers to, for example because two agents shared it."""
+    """An address in an old message cannot be matched to one agent. Two agents may have shared it."""
 
     code, status, title, definite = "unattributed", 409, "Unattributed address", True
 

@@ -1,7 +1,7 @@
 """A mailbox through which a test harness can exchange messages with agents.
 
-It is called "external" because its owner is not an agent. `TESSERA_EVAL_REQUESTER` sets its name. Messages to
-or from it are delivered normally, but do not appear in any agent's list of sent messages.
+`TESSERA_EVAL_REQUESTER` sets the mailbox's name. Messages to or from the mailbox are delivered normally, but
+do not appear in any agent's list of sent messages.
 """
 
 from __future__ import annotations

@@ -11,22 +11,19 @@ from msgspec import UNSET, Struct, UnsetType
 
 
 class Unavailable(Struct, frozen=True, tag_field="_tag", tag="unavailable"):
-    """A marker that an agent has no record of sent messages, so it is unknown what the agent sent."""
+    """Indicates that an agent's history of sent messages is not available."""
 
 
 class Since(Struct, frozen=True, tag_field="_tag", tag="since"):
-    """The status of a complete list of sent messages.
-
-    The list includes every message sent from the time `since`, in Unix milliseconds.
-    """
+    """Indicates that every message an agent has sent since `since` (Unix milliseconds) is listed."""
 
     since: int
 
 
 class Partial(Struct, frozen=True, tag_field="_tag", tag="partial"):
-    """The status of a list of sent messages that may be incomplete, because a send has not finished.
+    """Indicates that an agent's history of sent messages may be incomplete.
 
-    `pending` is the number of unfinished sends. `since` is when the recording of sent messages began.
+    `pending` is the number of sends that have not finished. `since` is when the history begins.
     """
 
     since: int

@@ -49,9 +49,10 @@ class Intent:
         return self.active is not None or self.record is not None
 
     def require_consistent(self) -> None:
-        """Raise `LedgerDamaged` if `active.json` and the file in `pending/` describe different messages.
+        """Raise `LedgerDamaged` if the two files that track an unfinished send disagree.
 
-        Does nothing if either file is absent.
+        One file holds the message, and the other holds its filename and hash. Does nothing if either is
+        absent.
         """
         if self.active is not None and self.record is not None and self.active != as_active(self.record):
             raise LedgerDamaged(
@@ -251,8 +252,8 @@ def _stem(name: str, label: str) -> str:
 def require_newest(record: Record, newest: Record | None) -> None:
     """Raise `LedgerDamaged` unless `record` equals `newest`, the most recently sent message.
 
-    `record` is a working copy that a crashed send left behind. Every send first removes such copies, so a
-    copy of an older message indicates damage.
+    `record` is a message that a crash left in the `pending/` directory. Each send clears that directory
+    first, so an older message cannot be there.
     """
     if newest is None or newest.filename != record.filename:
         raise LedgerDamaged(
@@ -287,6 +288,6 @@ def as_receipt(record: Record) -> Receipt:
 
 
 def receipt_name(record: Record) -> str:
-    """Return the name, without `.json`, of the file that maps `record`'s idempotency key to it."""
+    """Return the filename, without `.json`, under which `record`'s idempotency key is stored."""
     assert record.idempotency_key is not None
     return ledger_documents.key_digest(record.to, record.idempotency_key)

@@ -1,10 +1,10 @@
 """Work out which agent is meant by a name in a message that predates agent ids.
 
 Agents used to be known only by name (`<host>.<identity>`), and a new agent could reuse a retired agent's
-name. In a version 1 message record, such a name can mean either agent.
+name. In a version 1 message record, a reused name can therefore mean either agent.
 
-Such a name is resolved only if it is the sender's and the record is in an agent's own directory of sent
-messages. The sender must then be the directory's owner.
+A sender can still be identified, because each agent keeps its sent messages in its own directory. A recipient
+with a reused name stays unknown.
 """
 
 from __future__ import annotations
@@ -86,16 +86,16 @@ class Party:
 
     @property
     def shown(self) -> str:
-        """The name to display. An ambiguous old name gets the suffix " (historical address)"."""
+        """The name to display. If several agents have used the name, " (historical address)" may follow."""
         return self.value if self.id is not None else f"{self.value} (historical address)"
 
 
 def attribute(value: str, kind: object, version: int, owner: str | None, contested: Contested) -> Party:
     """Work out which agent is meant by `value`, the sender or recipient in a message record.
 
-    Usually `value` is the agent's id. Version 1 records use names instead, and `contested` lists the names
-    that belonged to several agents. For such a name, the result's id is the fallback `owner`, which may be
-    None.
+    Normally the agent's id is `value` itself. But in a version 1 record, `value` may be one of the
+    `contested` names, which several agents have used. The id is then taken from `owner`: the agent known to
+    have sent the message, or None.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:
@@ -104,7 +104,7 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
 
 
 def read(root: Directory) -> Contested:
-    """Load the agent names that were not unique, each with the ids generated to replace it.
+    """Return a mapping from each name that several agents once shared to the new ids assigned for it.
 
     The ids are read from `legacy-id-collisions.json` and `agent-id-migration.json`. A missing file counts as
     empty. An unreadable or invalid file raises `LedgerDamaged`.

@@ -294,7 +294,7 @@ class Mail:
         return verify.verify(self.catalog, subjects)
 
     def stuck(self, sender: str) -> abandon.AbandonedMessage:
-        """Return the mail that `sender` started to send but never finished. Changes nothing.
+        """Return the message from an interrupted send that is blocking `sender`. Changes nothing.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -303,9 +303,8 @@ class Mail:
             The message, and whether its recipient received it.
 
         Raises:
-            NotFound: The sender has no unfinished send.
-            InvalidState: The send is not stuck. The message was delivered and saved, and the next send
-                will finish the bookkeeping.
+            NotFound: No send was interrupted.
+            InvalidState: A send was interrupted, but only during its final cleanup, so it blocks nothing.
         """
         return abandon.abandon(self.catalog, self.catalog.find(sender), dry_run=True)
 
@@ -351,7 +350,7 @@ class Mail:
         """Return the name to display for a sender or recipient.
 
         Args:
-            wanted: An address, an `AgentId`, or the mailbox name passed to `open` as `external`.
+            wanted: An address, an `AgentId`, or the name of a test harness's mailbox.
 
         Returns:
             The agent's full address (its id if retired), or the mailbox's name.
@@ -428,8 +427,7 @@ class Mail:
     def _endpoint(self, book: Book, wanted: str) -> Endpoint:
         """Return the agent whose address or id is `wanted`, or raise `NotFound`.
 
-        The mailbox name passed to the constructor as `external` belongs to no agent, and is returned
-        unchanged.
+        If `wanted` names the test harness's mailbox instead of an agent, return `wanted` itself.
         """
         try:
             return addresses.resolve(book, wanted, self.catalog.path)

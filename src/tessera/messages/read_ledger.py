@@ -122,8 +122,8 @@ def _chain(ledger: Ledger, index: Index) -> Chain:
     for ordinal in range(index.count, 0, -1):
         if name is None:
             raise LedgerDamaged(
-                f"some sent messages are missing: the history has {ordinal} fewer than the count in "
-                f"{ledger.sent.path}/index.json"
+                f"some sent messages are missing: {ledger.sent.path}/index.json counts {index.count}, but "
+                f"the history has only {index.count - ordinal}"
             )
         node = ledger.node(name)
         if node is None:
@@ -201,7 +201,8 @@ def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> N
         if intent.active is None or filename != intent.active.filename:
             raise LedgerDamaged(
                 f"the history of sent messages does not list message {filename}, although "
-                f"{ledger.sent.path}/messages/{filename}.json exists: index.json may be out of date"
+                f"{ledger.sent.path}/messages/{filename}.json exists: if index.json was replaced by an "
+                "older copy, restore the newest one"
             )
         extra = ledger.row(filename)
         if extra is None or ledger_documents.digest(extra) != intent.active.record_digest:

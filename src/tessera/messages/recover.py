@@ -26,7 +26,7 @@ def recover(
         owner: The tag in the names of the sender's temporary files. Leftover ones are deleted.
 
     Returns:
-        `index`, updated to count the completed message, and that message or None.
+        `(updated index, completed message)`. The message is None if there was nothing to complete.
 
     Raises:
         PendingStuck: The recipient cannot be found.

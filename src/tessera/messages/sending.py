@@ -68,9 +68,8 @@ class Sender:
 def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draft) -> str:
     """Deliver a message from one agent to another and return its filename.
 
-    If the draft's idempotency key was used before, return the original filename and send nothing. If the
-    content differs, raise `IdempotencyConflict` instead. Without a key, a retry is deduplicated only while
-    the original send is unfinished.
+    Repeating a send with the same idempotency key returns the original filename and sends nothing. Reusing a
+    key for different content raises `IdempotencyConflict`. Retrying an interrupted send needs no key.
 
     Raises `Unavailable` after a disk error, in which case it is safe to send again. May also raise
     `PendingStuck`, `LedgerDamaged` or `MessageCollision`.
@@ -130,7 +129,10 @@ def _locked_sender(catalog: Catalog, book: Book, sender: Subject) -> Iterator[tu
 def _recipient_boxes(
     catalog: Catalog, book: Book, sender: Subject, contested: legacy_identities.Contested, record: Record
 ) -> Iterator[Boxes]:
-    """Open the recipient's mailboxes. Raises `PendingStuck` if the recipient is unknown or gone."""
+    """Context manager that opens the recipient's mailboxes, to resume an interrupted send.
+
+    Raises `PendingStuck` if the send cannot be resumed because the recipient is unknown or gone.
+    """
     try:
         to = recipient_of(record, book, contested, catalog.path)
     except (LookupError, InvalidState, Unattributed) as error:
@@ -148,7 +150,7 @@ def recipient_of(record: Record, book: Book, contested: legacy_identities.Contes
 
     Raises:
         LookupError: No agent has the id, or several do.
-        InvalidState: The recipient is not an agent.
+        InvalidState: The record's `to_kind` is not `agent`.
         Unattributed: The record predates agent ids, and its recipient's name is ambiguous.
     """
     party = legacy_identities.attribute(record.to, record.to_kind, record.version, None, contested)
@@ -210,11 +212,7 @@ def _record(locked: Sender, to: Subject, draft: Draft, boxes: Boxes) -> Record:
 
 
 def _unused_filename(locked: Sender, boxes: Boxes) -> str:
-    """Generate a message filename that neither the sender nor the recipient has used.
-
-    The name starts with the current time. If the clock was set back to before the sender's first send, the
-    time of that send is used instead.
-    """
+    """Generate a timestamped message filename that neither the sender nor the recipient has used."""
     runtime = locked.catalog.runtime
     for _ in range(limits.MESSAGE_NAMES_MAX):
         now_ms = max(runtime.now_us() // 1_000, locked.index.since)

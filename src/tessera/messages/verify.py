@@ -18,8 +18,8 @@ from tessera.messages.ledger_documents import Record
 class AgentReport(Struct, frozen=True):
     """The result of checking one agent's history of sent messages for damage.
 
-    `coverage` is `partial` if a send was interrupted. That does not count as damage, because the agent
-    recovers automatically before its next message.
+    `coverage` says whether the history is complete. An interrupted send makes it `partial`, which is not
+    damage: the agent recovers automatically before its next message.
     """
 
     id: str

@@ -249,9 +249,9 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
 
 
 def _names_open_endpoint(tx: Transaction, named: str | None) -> bool:
-    """Return False if `named` is None or the id of an agent session that has ended.
+    """Return True if `named` is the id of an agent session that has not ended.
 
-    Any other id gives True, even an unknown one.
+    An unknown id also gives True. None gives False.
     """
     other: EndpointRow | None = tx.one("endpoint", endpoint_id=named)
     return named is not None and (other is None or other.state not in states.ENDED)

@@ -102,7 +102,7 @@ def newest_known(tx: Transaction, message_ids: Iterable[str]) -> int:
 
 
 def missing(tx: Transaction, after: int) -> list[MessageRow]:
-    """Return a page of the prompts that the log file still lacks: those numbered above `after`."""
+    """Return a page of the wake-up prompts numbered above `after`, to append to the capture file."""
     filters = ("target_repo", "endpoint_id", "client_id", "correlation_id", "updated_after", "states")
     return tx.all("history_up", after=after, before=2**62, limit=PAGE, **dict.fromkeys(filters))
 

@@ -197,7 +197,7 @@ class Daemon:
         row = await self._service.run(endpoint_registry.endpoint, request.endpoint_id)
         if row.kind != "pty":
             raise InvalidRequest(
-                "only a session started with `tessera wake run` can receive prompts over this connection",
+                "cannot attach to this agent session, because it was not started with `tessera wake run`",
                 field="endpoint_id",
             )
         await self._service.run(endpoint_registry.resumed, request.endpoint_id, request.resume_token)

@@ -248,9 +248,9 @@ _ACTIVITY_AFTER = {"prompt": "busy", "stop": "idle", "permission": "blocked", "t
 def hook_activity(tx: Transaction, request: HookActivity) -> dict[str, Any]:
     """Record an event reported by an agent, such as a submitted prompt or the end of a turn.
 
-    The wake-up prompts in `request.message_ids` are marked as acknowledged. Prompts addressed to another
-    session are skipped, because the agent's input may merely quote them. A session that this one replaced
-    counts as the same session.
+    The wake-up prompts in `request.message_ids` are marked as acknowledged, if they were addressed to the
+    reporting session or to a session that it replaced. Other ids are ignored, because the agent's input may
+    merely quote them.
     """
     endpoint = endpoint_registry.endpoint(tx, request.endpoint_id)
     wakes = [

@@ -135,7 +135,7 @@ class Dispatcher:
         return max(0.001, min(SWEEP_US, next_at - now) / 1e6)
 
     def forget(self, endpoint_id: str) -> None:
-        """Make the next poll check an agent session again, ignoring any cached result or backoff."""
+        """Clear the cached status and backoff of an endpoint (agent session), so the next poll checks it."""
         self._checked.pop(endpoint_id, None)
         self._not_before.pop(endpoint_id, None)
 

@@ -75,7 +75,7 @@ def add(tx: Transaction, row: EndpointRow) -> None:
 
 
 def change(tx: Transaction, before: EndpointRow, state: str, reason: str | None) -> EndpointRow:
-    """Store a registered agent session's new state and record the change in the event log."""
+    """Set the state of an endpoint (registered agent session), and log the change as an event."""
     (event,) = states.ENDPOINT[before.state, state]
     away = None if state == states.LIVE else before.away_since or tx.now
     after = replace(

@@ -159,7 +159,7 @@ class NotFound(WakeError):
 
 
 class InvalidState(WakeError):
-    """The message's state does not allow this operation."""
+    """The wake-up prompt's current state does not allow this operation."""
 
     code, status = "invalid_state", 409
 

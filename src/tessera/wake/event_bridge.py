@@ -79,13 +79,13 @@ class Rule(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Rules(Struct, frozen=True, forbid_unknown_fields=True):
-    """The rules file, a list of `[[rule]]` tables."""
+    """The file of `[[rule]]` tables that says which task events wake up which agents."""
 
     rule: Annotated[list[Rule], Meta(min_length=1, max_length=100)]
 
 
 class Waiting(Struct, frozen=True):
-    """A wake-up prompt that the wake service has not accepted yet."""
+    """A prompt for an idle agent, which the event bridge keeps until it has been sent successfully."""
 
     key: str
     repo: str
@@ -230,14 +230,13 @@ class Bridge:
     def _identity(self) -> str:
         """Return a stable id for the task store, computed as a hash of the store's first event.
 
-        Never change how the hash is computed. The bridge's saved position and its idempotency keys depend on
-        the id, so prompts could be skipped or sent twice.
+        Never change how the hash is computed. A different id would invalidate the bridge's saved position and
+        idempotency keys, so prompts could be skipped or sent twice.
         """
         events = self._read(0, 1)
         if not events:
             raise InvalidRequest(
-                "cannot watch an empty store, because a store is identified by its first event: define a "
-                "queue first"
+                "cannot watch the store for task events, because it is still empty: create a queue first"
             )
         fields = ", ".join(f"{name}={getattr(events[0], name)!r}" for name in _IDENTITY)
         return hashlib.sha256(f"Event({fields})".encode()).hexdigest()[:16]

@@ -95,7 +95,11 @@ class Registry:
         )
 
     def require_sender(self, name: str) -> None:
-        """Require a sender to be a known repository or one of `LOCAL_SENDERS`."""
+        """Check that a prompt's sender name is valid.
+
+        An agent sends under the name of its repository, which must be registered. The names in
+        `LOCAL_SENDERS` are also allowed.
+        """
         if name not in LOCAL_SENDERS:
             self.require(name)
 

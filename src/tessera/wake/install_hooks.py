@@ -1,4 +1,7 @@
-"""Adding and removing wake hooks in an agent's settings, without touching other entries."""
+"""Add and remove the hooks through which an agent program reports its activity to Tessera.
+
+Other entries in the program's settings are left unchanged.
+"""
 
 from __future__ import annotations
 

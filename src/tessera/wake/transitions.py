@@ -79,7 +79,7 @@ def written(row: MessageRow, now: int) -> MessageRow:
 
 
 def failed(row: MessageRow, now: int, reason: str) -> MessageRow:
-    """Schedule a retry after a failed attempt, or mark the prompt as failed if no attempts are left."""
+    """Return `row` updated after a failed delivery: due for a retry, or `failed` if no attempts remain."""
     released = replace(
         row,
         lease_id=None,

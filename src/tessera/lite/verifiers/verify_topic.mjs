@@ -193,7 +193,7 @@ function findHash(found, saved) {
   }
   const at = found.findIndex(({ row }) => row.running_hash === saved);
   if (at >= 0) return at + 1;
-  throw new Failed(`row ${found.length + 1}: no earlier row has the --last-hash value: the log was cut short or rewritten`);
+  throw new Failed(`the log ends at row ${found.length} without reaching the --last-hash value, so it was cut short or rewritten`);
 }
 
 // Format the output line for a contest's winner.
@@ -201,7 +201,7 @@ function winner(row, logged, claim) {
   const [name, token] = [`row ${row.sequence_number}: ${logged.claim_id}`, logged.fencing_token];
   if (claim === undefined) return `${name} won task ${logged.task} under token ${token}`;
   if (claim.proof === null && claim.state !== "void") {
-    throw new Failed(`${name} won the task in the log, but the --claims file still lists that claim as ${claim.state}: run \`tessera lite recover\` and export the claims again`);
+    throw new Failed(`${name} was the first claim on its task, but the --claims file still lists it as ${claim.state}: run \`tessera lite recover\` and export the claims again`);
   }
   const free = claim.state === "void" ? ", void: it got no lease" : "";
   return `${name} won task ${claim.task_id} under token ${token} for ${claim.agent_id}${free}`;
@@ -285,7 +285,7 @@ function main() {
   const listed = values.claims !== undefined ? documents(values.claims, "claims") : [];
   const ours = listed.filter((claim) => claim.topic_id === found[0].row.topic_id);
   if (listed.length > 0 && ours.length === 0) {
-    throw new Unreadable(`${values.claims}: these claims belong to a different log: run \`tessera lite export ROLE\` with and without --claims, using the same ROLE`);
+    throw new Unreadable(`${values.claims}: these claims belong to a different log: export both files for the same role, with \`tessera lite export ROLE\` and \`tessera lite export ROLE --claims\``);
   }
   const claims = new Map(ours.map((claim) => [claim.claim_id, claim]));
   const secret = values.secret !== undefined ? secretIn(values.secret) : null;

@@ -7,10 +7,12 @@ role_writer.
 
 ROWS    A file with the whole log, from `tessera lite export role_writer` or from the Hedera ledger's REST
         API. Either JSON Lines, or JSON with a "messages" list.
-HASH    A running hash that you saved earlier. If no row has it, rows are missing from the end.
+HASH    The "last running hash" printed by an earlier run. Detects a log that was since cut short or
+        rewritten.
 ACCOUNT A sender account whose rows are trusted. Default: all accounts.
 CLAIMS  Tessera's own records, from `tessera lite export role_writer --claims`, to compare with the log.
-SECRET  A file with the workspace's secret in hex, to check the ids in CLAIMS against the log.
+SECRET  A file with the key, in hex, that the ids in the log were hashed with. Without it, the task and
+        agent ids in CLAIMS are not checked.
 
 Requires only Python. Exits with 0 if the log is valid, 1 if it is not (see the line starting with FAILED),
 and 2 if the input is unusable (see the line starting with error).
@@ -83,7 +85,7 @@ class Unreadable(Exception):
 
 
 def entity(text: str) -> list[int]:
-    """Parse a topic or account id into its three numbers."""
+    """Parse a topic or account id such as `0.0.1234` into `[0, 0, 1234]`."""
     if not re.fullmatch(r"(0|[1-9][0-9]{0,17})(\.(0|[1-9][0-9]{0,17})){2}", text, re.ASCII):
         raise ValueError(text)
     return [int(part) for part in text.split(".")]
@@ -174,9 +176,9 @@ def claim_of(row: Row, message: bytes) -> Row | None:
 
 
 def compare(claim: Row, found: Found, won: Won, secret: bytes | None) -> None:
-    """Check a claim from the `--claims` file against the exported log.
+    """Compare Tessera's record of one attempt to claim a task with the matching row of the audit log.
 
-    Raises `Failed` if they disagree.
+    `claim` comes from the `--claims` file. Raises `Failed` if the two disagree.
     """
     name, proof = f"claim {claim['claim_id']}", claim["proof"]
     if proof is None:
@@ -269,7 +271,8 @@ def find_hash(found: Found, saved: str) -> int:
         if row["running_hash"] == saved:
             return int(row["sequence_number"])
     raise Failed(
-        f"row {len(found) + 1}: no earlier row has the --last-hash value: the log was cut short or rewritten"
+        f"the log ends at row {len(found)} without reaching the --last-hash value, so it was cut short or "
+        "rewritten"
     )
 
 
@@ -292,8 +295,8 @@ def main(args: argparse.Namespace) -> Iterator[str]:
     claims = {item["claim_id"]: item for item in listed if item["topic_id"] == found[0][0]["topic_id"]}
     if listed and not claims:
         raise Unreadable(
-            f"{args.claims}: these claims belong to a different log: run `tessera lite export ROLE` with "
-            "and without --claims, using the same ROLE"
+            f"{args.claims}: these claims belong to a different log: export both files for the same role, "
+            "with `tessera lite export ROLE` and `tessera lite export ROLE --claims`"
         )
     secret = secret_in(args.secret) if args.secret is not None else None
     for claim in claims.values():
@@ -316,7 +319,7 @@ def winner(row: Row, logged: Row, claim: Row | None) -> str:
         return f"{name} won task {logged['task']} under token {token}"
     if claim["proof"] is None and claim["state"] != "void":
         raise Failed(
-            f"{name} won the task in the log, but the --claims file still lists that claim as "
+            f"{name} was the first claim on its task, but the --claims file still lists it as "
             f"{claim['state']}: run `tessera lite recover` and export the claims again"
         )
     void = ", void: it got no lease" if claim["state"] == "void" else ""

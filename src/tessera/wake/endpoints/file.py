@@ -32,7 +32,10 @@ class FileEndpoint:
         self._path = Path(msgspec.json.decode(row.target, type=FileTarget).path)
 
     async def identify(self) -> Liveness:
-        """Check that the file that receives wake-up prompts exists, or at least its directory."""
+        """Check whether wake-up prompts can be appended to the file.
+
+        The file does not have to exist yet, but its directory does.
+        """
         try:
             status = self._path.lstat()
         except FileNotFoundError:

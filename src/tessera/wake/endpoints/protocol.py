@@ -13,7 +13,7 @@ from tessera.wake.states import Result
 
 @dataclass(frozen=True, slots=True)
 class Liveness:
-    """Whether a registered agent session is reachable: its state and, unless `live`, the reason."""
+    """Whether a registered agent session is reachable. If not, `reason` says why."""
 
     state: str
     reason: str | None = None
@@ -38,7 +38,7 @@ class Gate(Protocol):
         """
 
     def late(self) -> bool:
-        """Return True if the delivery attempt's lease is too close to expiry to write anything more."""
+        """Return True if the delivery is almost out of time, so nothing more may be sent to the agent."""
 
 
 class Endpoint(Protocol):

@@ -274,7 +274,10 @@ def _draft_above(screen: Screen, caret: tuple[int, int], style: PromptStyle) -> 
 
 
 def _continues_below(screen: Screen, row: int) -> bool:
-    """Return True if the input box's first row is empty but the user seems to have typed below it."""
+    """Return True if the user seems to have typed on the second line of the agent's input box.
+
+    `row` is the screen row of the box's first line, which is empty.
+    """
     if row + 1 >= len(screen.rows):
         return False
     text = screen.text(row + 1)

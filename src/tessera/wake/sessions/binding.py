@@ -20,9 +20,9 @@ _TARGET_FIELDS = ("program", "session_id", "pid", "started", "home", "folder")
 
 
 class _Step(NamedTuple):
-    """The database writes planned for one session.
+    """The pending database changes that give one agent session a destination for wake-up prompts.
 
-    They are applied after the transaction has done all its reads.
+    `bind` finishes all its reads before it applies these changes.
     """
 
     endpoint: EndpointRow
@@ -34,12 +34,12 @@ class _Step(NamedTuple):
 def bind(tx: Transaction, found: Iterable[Found]) -> dict[str, str]:
     """Give each discovered agent session an endpoint (a stored destination for wake-up prompts).
 
-    Return the endpoint ids, keyed by session name. If the user has registered the session's terminal, that
-    endpoint is reused. Otherwise, a session is skipped if it cannot accept messages, runs outside the known
-    repositories, or was unregistered by the user.
+    Return the endpoint ids, keyed by session name. A session in a terminal that the user registered reuses
+    that terminal's endpoint. No endpoint is created for a session that cannot accept messages, runs outside
+    the known repositories, or was unregistered by the user.
 
-    Unfinished prompts follow a session to its new endpoint, except for prompts that the agent may already
-    have seen. A prompt in the middle of a delivery attempt is moved by a later call.
+    When a session's endpoint changes, its waiting prompts are moved too, unless the agent may already have
+    seen them. A prompt that is being delivered is moved by a later call.
     """
     # Of several sessions in one terminal, the outermost comes first.
     found = sorted(found, key=lambda entry: len(entry.ancestry))
@@ -106,8 +106,7 @@ def _process_of(row: EndpointRow) -> int | None:
 def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
     """Return True if wake-up prompts addressed to `terminal` may go through `session`'s API instead.
 
-    The API replaces typing into a tmux pane or pty, and Tessera's own `codex queue` command. It never
-    replaces a command or file that the user chose for delivery.
+    Return False if the user chose a specific command or file for delivery.
     """
     return terminal.kind in ("tmux", "pty") or terminal.name == session.name
 

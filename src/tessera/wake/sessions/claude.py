@@ -34,7 +34,7 @@ _STATUS: Final[dict[str, Status]] = {"idle": "idle", "busy": "busy", "waiting": 
 
 
 def find(homes: Iterable[Path]) -> list[Session]:
-    """Return the interactive sessions, excluding those of `claude -p` and the SDK."""
+    """Return the interactive Claude Code sessions registered in the configuration directories `homes`."""
     sessions: list[Session] = []
     for home in homes:
         with contextlib.suppress(OSError):

@@ -184,10 +184,10 @@ def _queue(session: Session, text: str) -> Result:
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
-    """Return the prompt ids in `message_ids` that Codex has read, and try to unblock the others.
+    """Return the prompt ids in `message_ids` that appear in the Codex session's transcript.
 
-    A prompt counts as read once it appears in the session's transcript. Unread prompts wait in Codex's input
-    queue, which Codex pauses when the user interrupts a turn.
+    The other prompts may be stuck in Codex's input queue, which pauses when the user interrupts a turn. This
+    function also tries to resume that queue.
     """
     wanted = set(message_ids)
     found = await asyncio.to_thread(_delivered, session, wanted)

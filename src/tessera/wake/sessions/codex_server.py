@@ -151,7 +151,7 @@ class Server:
         return self._list("thread/queue/list", list[Queued], threadId=thread_id)
 
     def start_queued(self, thread_id: str, queued_id: str) -> None:
-        """Make Codex start working on a message in a conversation's queue."""
+        """Make Codex take the message `queued_id` from its own input queue and start working on it."""
         self._call("thread/queue/start", threadId=thread_id, queuedSubmissionId=queued_id)
 
     def initialize(self) -> None:

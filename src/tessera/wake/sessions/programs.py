@@ -1,4 +1,4 @@
-"""A table from each agent program's name to the module that finds and prompts its sessions."""
+"""Map each agent program, such as Claude Code, to the module that supports it."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ class Session:
 
     @property
     def name(self) -> str:
-        """The unique name of the session and of its endpoint, such as `claude SESSION_ID`."""
+        """The session's unique name, such as `claude SESSION_ID`."""
         return f"{self.program} {self.session_id}"
 
 
