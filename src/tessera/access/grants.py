@@ -126,7 +126,8 @@ def may_start(caller: Caller, effect: int) -> None:
     require_effect_class(caller, effect)
     if effect in ADMIN_EFFECTS and not caller.admin:
         raise ScopeDenied(
-            f"enqueuing or resuming a task with `{EFFECT_CLASSES[effect]}` side effects needs an admin key"
+            f"the task has `{EFFECT_CLASSES[effect]}` side effects, so you need an admin key "
+            "to enqueue it, resume it or answer its questions"
         )
 
 

@@ -381,10 +381,10 @@ def _read_submitted_and_claimed(content: bytes, _model: type[Model]) -> Model:
 
 
 def _with_other_briefs(response: Any, headers: Mapping[str, str]) -> Any:
-    """Add a warning to an enqueue response if the task already existed with a different input.
+    """Mark an enqueue response if the task already existed with a different input.
 
-    The service reports such tasks in a response header. Without that header, `response` is returned
-    unchanged.
+    The service reports such tasks in a response header. The response is then converted to `EnqueuedElsewise`
+    or `EnqueuedBatchElsewise`. Without that header, `response` is returned unchanged.
     """
     if not (indexes := headers.get(OTHER_BRIEFS)):
         return response

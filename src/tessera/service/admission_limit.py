@@ -51,7 +51,7 @@ class AdmissionLimit:
         self._reset()
 
     def limit(self, now_us: int) -> int:
-        """Return how many claim requests may currently be processed at the same time."""
+        """Return the current limit on concurrent claims. A request for five tasks counts as five claims."""
         if self._has_samples and now_us - self._last_us > RESET_US:
             self._reset()
         return int(self._limit)

@@ -62,7 +62,7 @@ class Snapshot(Struct, frozen=True):
     """A snapshot of the service's state, taken for one request to `/metrics`.
 
     Taking a snapshot lets another thread format the metrics while the service keeps running. `limit` is the
-    service's current limit on concurrent claim requests.
+    service's current limit on concurrent claims, counted in tasks requested.
     """
 
     health: Health

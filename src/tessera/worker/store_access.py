@@ -111,7 +111,8 @@ class LoopTransport(ThreadedTransport):
 async def task_ready(store: AsyncTessera, queues: Collection[str]) -> None:
     """Wait for a hint that one of `queues` may have a new task ready.
 
-    Some kinds of store never give this hint, so the caller must use a timeout and then claim anyway.
+    A task that arrived since the last claim through `store` also counts. Some kinds of store never give this
+    hint, so the caller must use a timeout and then claim anyway.
     """
     if isinstance(store.door, LoopTransport):
         await store.door.task_ready(queues)

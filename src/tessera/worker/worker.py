@@ -83,7 +83,7 @@ class Worker:
             wait_seconds: How long each claim waits for a task (long polling), from 0 to 30. Applies only when
                 the store is a service.
             poll_seconds: The longest pause between claims when not long polling. With SQLite or PostgreSQL,
-                the worker usually wakes as soon as a task arrives.
+                a new task ends the pause, unless `ask_before_claims` is used.
             grace_seconds: How long handlers may keep running after the worker is asked to stop.
             listener: Receives a report for each attempt. By default, reports are logged to `tessera.worker`.
             key: The API key with which to open `store`.
