@@ -19,8 +19,8 @@ from tessera.storage.port import Engine, Verb
 class VerbStep(Struct, frozen=True):
     """A request to call the function `verb` in a write transaction, with `ask` as its input.
 
-    A multi-step operation yields this object and receives the function's result. By default, the result
-    arrives only after the writes are on disk.
+    A multi-step operation yields this object and receives the function's result. The result arrives only
+    after the writes are on disk, unless `verb` is marked `provisional`.
     """
 
     verb: Verb

@@ -39,7 +39,7 @@ class Backend(Protocol):
         """Run the queued jobs and deliver their outcomes, then stop the writer threads."""
 
     def close(self) -> None:
-        """Stop all background threads and close the database connections."""
+        """Stop the remaining threads and close the database connections. Call `drain()` first."""
 
 
 class _BaseEngine:

@@ -58,8 +58,8 @@ def _chunks(
 ) -> Iterator[tuple[int, StepChunkEntry]]:
     """Yield `(position, chunk)` for each chunk of the blobs that `step` uses.
 
-    To resume an export, pass the number of chunks already exported as `skipped`. Positions start at `skipped
-    + 1`.
+    The first position is 1. To resume an export, pass the number of chunks already exported as `skipped`.
+    Those chunks are left out, and the others keep their positions.
     """
     count = 0
     for sha256 in dict.fromkeys(hashes):

@@ -141,7 +141,8 @@ class Plan:
     def link(self, task_id: str, other_id: str, is_child: int) -> None:
         """Add a link to the import batch that makes the task `task_id` wait for `other_id`.
 
-        `is_child` is 0 if `other_id` is a dependency, and 1 if it is a child task.
+        `is_child` is 0 if `other_id` is a dependency, and 1 if it is a child that `task_id` inherited through
+        a requeue. Ordinary children are linked by their `parent_id` instead.
         """
         self.add("import_link", task_id=task_id, other_id=other_id, is_child=is_child)
         relatives = self.relatives(task_id)

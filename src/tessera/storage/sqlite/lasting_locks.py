@@ -212,7 +212,10 @@ class LastingLocks:
         self.forget()
 
     def forget(self) -> None:
-        """Close the file descriptors in a forked child, without releasing the parent's locks."""
+        """Close the file descriptors without explicitly releasing their locks.
+
+        A forked child calls this, so that its parent keeps the locks.
+        """
         if self._header is not None:
             self._header.close()
         if self.index is not None:

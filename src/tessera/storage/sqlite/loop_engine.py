@@ -13,8 +13,8 @@ runs the other half during that sync. This keeps the loop from sitting idle whil
 Claims have low priority. They run and respond after the other operations in their turn. Each turn runs only a
 few claims, so that new requests are read in between.
 
-Heartbeats have high priority. The first heartbeat in a turn is run and synced as soon as it arrives. Any
-others wait for the next turn, so that a burst of heartbeats still shares a commit.
+Heartbeats have high priority. On a fast disk, the first heartbeat in a turn is run and synced as soon as it
+arrives. Any others wait for the next turn, so that a burst of heartbeats still shares a commit.
 
 Why: docs/decisions/sqlite.md#one-writer-with-group-commit
 """
