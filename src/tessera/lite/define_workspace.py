@@ -112,8 +112,8 @@ def _role(tx: Transaction, caller: Caller, definition: RoleDefinition) -> RoleRo
     taken: RoleRow | None = tx.one("role_of_topic", topic_id=topic_id)
     if taken is not None and (taken.workspace_id, taken.role_id) != (request.workspace_id, request.role_id):
         raise IdempotencyConflict(
-            "topic_id: another role already logs its task claims to this topic: create a new topic with "
-            "`tessera lite topic`"
+            "topic_id: another role already logs its task claims to this topic: give each role its own "
+            "topic; on Hedera, create one with `tessera lite topic`"
         )
     if before is None and definition.is_local != (topic_id == local_topic):
         raise InvalidRequest(f"topic_id: {_TOPIC_NOT_ALLOWED if definition.is_local else _TOPIC_REQUIRED}")

@@ -70,7 +70,7 @@ def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recov
     - If it is missing, all claims in progress on that task are cancelled, and agents can try again.
     - If the log cannot be read, the claim is left for the next run.
 
-    This also deletes expired idempotency records, and checks recent claims against the log's hashes.
+    This also deletes expired idempotency records, and checks unverified claims against the log's hashes.
     """
     work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
     outcomes: Counter[int] = Counter()

@@ -163,7 +163,7 @@ def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 
 
 def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
-    """Return the highest sequence number that the database has recorded for an audit log, or 0.
+    """Return the highest sequence number that a stored claim has in an audit log, or 0.
 
     `request` is the log's topic id.
     """

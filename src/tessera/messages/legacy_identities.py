@@ -94,8 +94,10 @@ def attribute(value: str, kind: object, version: int, owner: str | None, contest
     """Work out which agent is meant by `value`, the sender or recipient in a message record.
 
     Normally the agent's id is `value` itself. But in a version 1 record, `value` may be one of the
-    `contested` names, which several agents have used. The id is then taken from `owner`: the agent known to
-    have sent the message, or None.
+    `contested` names, which several agents have used. The id is then taken from `owner`.
+
+    For a sender, pass the id of the agent whose history holds the record as `owner`, if known. For a
+    recipient, always pass None.
     """
     kind = kind if isinstance(kind, str) else "agent"
     if kind != "agent" or version != 1 or value not in contested:

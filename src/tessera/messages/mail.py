@@ -102,8 +102,8 @@ class Mail:
 
         Each message is a file, and its filename serves as its id.
 
-        To retry safely, pass `idempotency_key`. Without a key, a retry completes an interrupted send, but
-        duplicates a send that has already finished.
+        To retry safely, pass `idempotency_key`. Without a key, a retry delivers a duplicate unless the
+        original message is still pending.
 
         Args:
             sender: The sender's address or `AgentId`.
@@ -304,7 +304,7 @@ class Mail:
 
         Raises:
             NotFound: No send was interrupted.
-            InvalidState: A send was interrupted, but only during its final cleanup, so it blocks nothing.
+            InvalidState: The message was already delivered and saved as sent, so it blocks nothing.
         """
         return abandon.abandon(self.catalog, self.catalog.find(sender), dry_run=True)
 

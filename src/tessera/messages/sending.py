@@ -69,7 +69,8 @@ def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draf
     """Deliver a message from one agent to another and return its filename.
 
     Repeating a send with the same idempotency key returns the original filename and sends nothing. Reusing a
-    key for different content raises `IdempotencyConflict`. Retrying an interrupted send needs no key.
+    key for different content raises `IdempotencyConflict`. Without a key, a retry is recognized only while
+    the original message is still in `pending/`.
 
     Raises `Unavailable` after a disk error, in which case it is safe to send again. May also raise
     `PendingStuck`, `LedgerDamaged` or `MessageCollision`.

@@ -1,7 +1,7 @@
 """Deliver each wake-up prompt by passing it to a command, such as `codex queue`.
 
 Nothing is typed into a terminal, so the user's own typing is never disturbed. If the command has already
-accepted a prompt, an automatic retry reports success without running the command again.
+accepted a prompt, any retry reports success without running the command again.
 """
 
 from __future__ import annotations
