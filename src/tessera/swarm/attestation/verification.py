@@ -173,7 +173,10 @@ class _Verifier:
             raise _Invalid(error) from None
         self.signers.add(key)
         if key not in self._trusted:
-            raise _Invalid(f"it is signed by the untrusted key {key}. To trust that key, pass it to --trust")
+            raise _Invalid(
+                f"it is signed by the untrusted key {key}."
+                " Pass that key to --trust only if its owner is someone you trust"
+            )
         try:
             signed = msgspec.json.decode(payload, type=Statement)
         except msgspec.DecodeError:

@@ -61,7 +61,10 @@ class Exchange:
         self._agent = agent
 
     def branch_ref(self) -> str | None:
-        """Return the ref of the task's branch, or None if the worktree has no branch."""
+        """Return the ref of the task's branch, or None if the worktree has no branch.
+
+        The agent's changes to other branches and to tags are never copied to Tessera's clone.
+        """
         branch = ref_files.text(self._own, BRANCH_FILE)
         return ref_files.head_ref(self._own) or (HEADS + branch if branch else None)
 

@@ -1,7 +1,7 @@
 """Record each merge just before the merge queue moves ("advances") the target branch.
 
-After a crash, git history cannot show who made a merge commit or which check command passed. The saved record
-supplies both facts.
+After a crash, git history cannot show whether Tessera made a merge commit, or which check command passed. The
+saved record supplies both facts.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ class FetchWork:
     destination: Destination
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
-        """Fetch the commit to be merged into Tessera's clone.
+        """Fetch `candidate`'s commit into Tessera's clone.
 
         Raise `Blocked` if the commit cannot be found, unless it has already been merged.
         """
