@@ -69,7 +69,8 @@ def file_of(url: Where | None) -> str:
     if is_database(resolve_store_url(url)):
         raise InvalidRequest(
             "this operation needs a SQLite store, but the store is on PostgreSQL. For backups, use pg_dump "
-            "and pg_restore. After restoring, run `tessera new-epoch` to invalidate old leases"
+            "and pg_restore. After restoring, run `tessera new-epoch` on the restored store to invalidate "
+            "its old leases"
         )
     if resolve_store_url(url).startswith(TASK_SCHEME):
         raise InvalidRequest(

@@ -103,7 +103,8 @@ class RemovedRef(Model, frozen=True):
 class KeptReceipt(Answer, frozen=True):
     """The hash of a removed task's result, with a proof that the hash has not changed.
 
-    `sha256` is the hash. It is null if the task ended without a result, for example by cancellation.
+    `sha256` is the hash. It is null if this receipt records only how the task ended, for example by
+    cancellation.
 
     The store keeps these receipts in a signed Merkle tree. `leaf` is this receipt's index in the tree, and
     `proof` lists the hashes needed to recompute the tree's root.

@@ -148,6 +148,7 @@ def _save_progress(
     """
     number = sum(entry.latest - entry.oldest for entry in selected if entry.latest is not None)
     if selected:
+        # Examine the last selected entry again next time, because it may have more versions to remove.
         before = page.index(selected[-1]) - 1
         place = page[before].key if before >= 0 else sweep.place
         sweeps.log_removal(tx, sweep, number, name=sweep.name)

@@ -40,7 +40,8 @@ class Sweep(Struct, frozen=True):
 
     Attributes:
         what: The type of data, such as `tasks`.
-        name: The queue, record store or bucket to scan. Empty for events that belong to no queue.
+        name: The queue, record store or bucket to scan. Empty for events that belong to no queue, and `*` for
+            feeds, which share one scan.
         number: The row id of the queue or bucket, or else 0.
     """
 

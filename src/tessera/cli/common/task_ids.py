@@ -41,8 +41,8 @@ def expand(store: Tessera, prefix: str) -> str:
 
     Return `prefix` unchanged if it is already a full id, or if no id starts with it.
 
-    Raise `NotFound`, listing the candidates, if `prefix` is ambiguous. That includes a prefix that ends in
-    the middle of a number, so `job-1` never expands to `job-10`.
+    Raise `NotFound`, listing the candidates, if `prefix` is ambiguous. For ids that users chose, that
+    includes a prefix that ends in the middle of a number, so `job-1` never expands to `job-10`.
     """
     if not is_unknown(store, prefix):
         return prefix

@@ -241,6 +241,7 @@ def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]
             ("blocked", text, _age(first.asked_at, now_us), first.asked_by or "", queue),
             queue,
             first.task_id,
+            # Only a failing target branch needs an answer. Other tasks resume once the problem is fixed.
             question_id=first.question_id if kind is blockers.Kind.TARGET_FAILS else "",
             problem=Problem("blocked", text, command, queue, first.task_id, len(others) + 1),
         )

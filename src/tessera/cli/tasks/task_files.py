@@ -145,6 +145,7 @@ def _is_json(beginning: str) -> bool:
     text = beginning.lstrip()
     if not text or text[0] in "{[":
         return True
+    # Look for a header first: a title above the table, such as `2024`, can also be valid JSON.
     if has_header(beginning):
         return False
     try:
