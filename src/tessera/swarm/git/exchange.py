@@ -63,7 +63,7 @@ class Exchange:
     def branch_ref(self) -> str | None:
         """Return the ref of the task's branch, or None if the worktree has no branch.
 
-        The agent's changes to other branches and to tags are never copied to Tessera's clone.
+        This is the only branch that the agent can update in Tessera's clone.
         """
         branch = ref_files.text(self._own, BRANCH_FILE)
         return ref_files.head_ref(self._own) or (HEADS + branch if branch else None)
