@@ -153,7 +153,7 @@ class SharedResources:
         Args:
             require_current: Called to make sure that a queue's usage is up to date. It raises `Overdue` if
                 expired leases are still being counted. Required when claiming tasks. Omit it for read-only
-                use.
+                use, which ignores the order in which queues are waiting for a resource.
         """
         self._tx = tx
         self._require_current = require_current

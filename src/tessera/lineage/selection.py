@@ -35,7 +35,7 @@ class Selected(Struct, frozen=True):
 
     Attributes:
         task_id: The id of the task that was selected.
-        source: The row to copy: the selected task, or its latest copy if it was requeued before.
+        source: The row to copy: the selected task, or its current copy if it was requeued before.
         new: The task to create.
     """
 
@@ -110,7 +110,7 @@ class Selection:
     def add(self, task: TaskRow, *, from_scratch: bool = False, is_listed: bool = True) -> None:
         """Add a finished task to the set of tasks to requeue.
 
-        Call this only if `self.current(task)`, the task's latest copy, has finished.
+        Call this only if `self.current(task)`, the task's current copy, has finished.
 
         Raises:
             TesseraError: The caller may not start the task, data that the task needs is gone, or another

@@ -1,6 +1,6 @@
 """Store task *requirements*: the role and capabilities that an agent needs to claim a task.
 
-Only multi-tenant (workspace) queues use requirements. Many tasks have the same requirement, so each distinct
+Only a workspace's private queues use requirements. Many tasks have the same requirement, so each distinct
 one is stored once per queue and has a numeric id.
 """
 

@@ -161,6 +161,6 @@ def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: 
         return
     if kind != LITE:
         raise InvalidRequest(
-            f"{place}.kind: must be `{LITE}`, the only task kind allowed in a multi-tenant (workspace) queue"
+            f"{place}.kind: must be `{LITE}`, the only task kind allowed in a workspace's queue"
         )
     brief_details.of_brief(brief, place)

@@ -98,8 +98,8 @@ def leased(
 def extended(task: TaskRow, queue: QueueRow, now: int) -> TaskRow:
     """Extend a lease after a heartbeat. Only the expiry time changes.
 
-    The new expiry time is computed from now, using the queue's heartbeat settings. In a multi-tenant queue,
-    an agent may have requested a lease that ends later than that. Such a lease is left unchanged.
+    The new expiry time is computed from now, using the queue's heartbeat settings. In a tenant's private
+    queue, an agent may have requested a lease that ends later than that. Such a lease is left unchanged.
     """
     assert task.expires_at is not None
     assert task.hard_expires_at is not None

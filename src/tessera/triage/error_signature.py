@@ -94,6 +94,8 @@ def _general(text: str) -> str:
 
 def _without_ids(text: str) -> str:
     """Replace each id or hash in `text` with 0, so that it is later masked like any other number."""
+    # A short hash such as `4829171` can look like a number. Masking both alike keeps errors that differ only
+    # in a hash in the same group.
     return _IDS.sub(lambda found: "0" if not found["word"] or _is_random(found[0]) else found[0], text)
 
 
