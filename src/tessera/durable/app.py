@@ -164,7 +164,7 @@ class App:
         has no annotation, receives the task's context. Type checkers expect it to come first.
 
         Limits and schedules declared here are saved to the store when a worker starts. If you delete one from
-        the code, the next worker to start removes it from the store.
+        the code, the next worker to start removes it from the store, unless someone has changed it by hand.
 
         Args:
             function: The function.

@@ -91,7 +91,8 @@ class Execution:
     def next_turn(self) -> dict[str, int]:
         """Number a step that has just finished, so that a replay can finish steps in the same order.
 
-        Returns `{"turn": n}` for an async step of a task function with concurrent code, and `{}` otherwise.
+        Return `{"turn": n}` if the task function is async and runs concurrent code, and the caller is on the
+        worker's event loop. Otherwise return `{}`.
         """
         return {"turn": next(self._ranks)} if self._has_branches and self._is_on_loop() else {}
 

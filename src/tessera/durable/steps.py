@@ -214,7 +214,8 @@ class Step:
                     raise Failed(
                         f"step {step.name!r} returned a task handle, which cannot be saved as a result. "
                         "Instead of enqueuing in a step, use context.enqueue(task, ...). The step has "
-                        f"already enqueued {value.task_id}; cancel it before you retry, to avoid a duplicate",
+                        f"already enqueued {value.task_id}. Unless you chose that id, cancel that task "
+                        "before you retry, to avoid a duplicate",
                         retry=False,
                     ) from None
                 raise Failed(

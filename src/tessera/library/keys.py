@@ -32,8 +32,7 @@ class KeyMethods:
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
                 approval: The token that `issue_approval` returns. Required if `effect_classes` includes
-                    "public"
-                    (side effects that are visible to the outside world).
+                    "public" (side effects that are visible to the outside world).
 
         Returns:
             The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.

@@ -47,8 +47,8 @@ def shown(row: StepRow) -> Step:
     """Convert a row to the API model. Raises `Unavailable` if the row is damaged."""
     if not is_intact(row):
         raise Unavailable(
-            f"step {row.number} of the task is damaged on disk: restore a backup, or discard the task's "
-            "steps with `tessera retry TASK --from-scratch`",
+            f"step {row.number} of the task is damaged on disk: restore a backup, or rerun the whole task "
+            "with `tessera retry TASK --from-scratch`",
             definite=True,
         )
     return Step(

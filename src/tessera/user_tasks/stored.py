@@ -86,7 +86,7 @@ class ReviewState(Struct, frozen=True):
 
 
 class Advance(Struct, frozen=True):
-    """Checkpoint data that a merge task saves when it updates the target branch.
+    """Checkpoint data that a merge task saves just before it updates the target branch.
 
     `check` is the command, such as a test suite, that the merged work passed.
     """
