@@ -72,7 +72,7 @@ def _require_finished(repository: Repository, worktree: Worktree, place: TaskBra
     if operation := worktree.unfinished_operation():
         raise Failed(
             f"the agent stopped in the middle of a git {operation}, so its work cannot be committed."
-            f" When you retry the task, tell the agent to finish or abort the {operation}"
+            f" The agent must finish or abort the {operation} before it ends its turn"
         )
     if (branch := worktree.branch()) != place.branch:
         _return_to_branch(repository, worktree, place, branch)
@@ -95,14 +95,14 @@ def _return_to_branch(
     if not git.is_ancestor(own, "HEAD"):
         raise Failed(
             f"the agent switched away from the task's branch {place.branch} and left some commits"
-            " behind. When you retry the task, tell the agent not to switch branches"
+            " behind. The agent must not switch branches"
         )
     users = repository.checkout.git.resolve(HEADS + other) if other else None
     is_earlier_attempt = (other or "").rpartition("/")[0] == place.branch.rpartition("/")[0]
     if users is not None and not is_earlier_attempt and not git.is_ancestor(users, own):
         raise Failed(
             f"the agent switched to {other}, which has commits that are not part of this task, so its work"
-            " cannot be merged. When you retry the task, tell the agent not to switch branches"
+            " cannot be merged. The agent must not switch branches"
         )
     git.run("update-ref", ref, worktree.head())
     git.run("symbolic-ref", "HEAD", ref)

@@ -1,7 +1,7 @@
-"""Squash a task's commits before they are pushed, so that their history cannot leak a secret.
+"""Squash a task's commits before they are pushed, to keep unchecked content out of the history.
 
 Tessera runs the repository's `pre-commit` hook once, on the task's combined diff. The hook would miss a
-secret that one commit adds and a later commit deletes. After squashing, only the combined diff is left.
+secret that one commit adds and a later commit deletes. Squashing those commits removes the secret.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS
 def drop_unchecked_history(
     repository: Repository, worktree: Worktree, saved: Checkpoint, has_hook: bool
 ) -> bool:
-    """Squash a task's commits, so that the history holds nothing that skipped the `pre-commit` hook.
+    """Squash a task's commits that the `pre-commit` hook may not have checked.
 
     With the `squash` merge strategy, all commits made for this task are squashed. With other strategies,
     squashing starts at Tessera's first work-in-progress commit, and happens only if `has_hook` is True.

@@ -58,7 +58,8 @@ def finish(context: Context) -> None:
 def shared_by(contexts: Sequence[Context]) -> Iterator[None]:
     """Context manager that records the same entries in the transcripts of several tasks.
 
-    Everything that is recorded inside the `with` block goes to the tasks in `contexts`, and to no others.
+    Inside the `with` block, `current()` writes to the transcript of each task in `contexts`, and to no
+    others.
     """
     first, *others = map(of, contexts)
     token = _current.set(first)

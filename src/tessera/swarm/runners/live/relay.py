@@ -62,8 +62,8 @@ class Deliver(Struct, frozen=True, tag=True):
 class Report(Struct, frozen=True):
     """A sandboxed agent's status, messages and usage, sent from the sandbox to the worker.
 
-    The agent could forge a report. Fields that the worker stores, such as `model` and `usd`, therefore have
-    size limits.
+    The agent could forge a report. The names, token counts and cost therefore have limits, which protect the
+    worker and the store.
     """
 
     status: Status
