@@ -766,9 +766,11 @@ class AsyncVerbs:
     ) -> list[str]:
         """Split a leased task into as many as 10,000 child tasks and end the lease.
 
-        Use this for jobs that are too large for the `split` method, which also caps the unfinished tasks in a
-        whole task tree. When the parent is claimed again, `lease.children` holds at most 4 MiB of the
-        children's outputs. Use `child_results` to read them all.
+        Use this for jobs that are too large for `split`, which allows 100 children per call and 10,000
+        unfinished tasks per task tree.
+
+        When the parent is claimed again, `lease.children` holds at most 4 MiB of the children's outputs. Use
+        `child_results` to read them all.
 
         Args:
             task_id: The leased task's id.
@@ -1753,8 +1755,7 @@ class AsyncVerbs:
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
                 approval: The token that `issue_approval` returns. Required if `effect_classes` includes
-                    "public"
-                    (side effects that are visible to the outside world).
+                    "public" (side effects that are visible to the outside world).
 
         Returns:
             The secret in `key` and its permissions in `grant`. The secret cannot be retrieved later.
@@ -2531,7 +2532,7 @@ class AsyncVerbs:
     async def topic_messages(
         self, role_id: str, workspace_id: str | None = None, *, after: int = 0, limit: int = 100
     ) -> models.TopicMessages:
-        """Read one page of the ordered log ("topic") to which the agents with a role post their claims.
+        """Read one page of a role's "topic": the ordered log in which agents post their claims on tasks.
 
         Args:
             role_id: The role's id.
@@ -2540,8 +2541,8 @@ class AsyncVerbs:
             limit: The maximum number of messages, up to 1,000.
 
         Returns:
-            The `messages`, in the format of the Hedera ledger's API, and the `next` cursor to pass as
-            `after`.
+            The `messages`, and the `next` cursor to pass as `after`. Messages use the format of Hedera, a
+            public ledger that can host the log.
 
         Raises:
             NotFound: The role does not exist.
@@ -2572,12 +2573,12 @@ class AsyncVerbs:
     async def recover_claims(self) -> models.Recovered:
         """Finish `claim_next` and `claim_task` calls that were interrupted at least a minute ago.
 
-        A running service does this automatically. Requires admin permission.
+        Also checks stored claims against the ordered log that shows which agent asked first. A running
+        service does all this automatically. Requires admin permission.
 
         Returns:
-            How many claims got their task (`claimed`), lost it to another agent (`missed`) or were
-            abandoned (`void`). This call also checks stored claims against the log that decided them, and
-            `verified` counts the claims that it confirmed.
+            How many interrupted claims got their task (`claimed`), lost it to another agent (`missed`) or
+            were abandoned (`void`), and how many stored claims passed the check (`verified`).
         """
         return await self._call("recover_claims")
 
@@ -2762,7 +2763,7 @@ class AsyncVerbs:
 
         Args:
             task_ids: The tasks' ids.
-            change_id: Add these requeues to an earlier call's change, so that they can be undone together.
+            change_id: The `change_id` that an earlier call returned. Both calls can then be undone together.
             downstream: Also requeue parents and dependents that died because these tasks failed.
             from_scratch: Restart the tasks in `task_ids` from the beginning. They do not keep their
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
@@ -2930,18 +2931,19 @@ class AsyncVerbs:
     async def undo_change(self, change_id: str) -> models.Undone:
         """Revert a bulk change as far as possible. Requires admin permission.
 
-        The undo is not atomic. The response lists the affected tasks in the field shown:
+        The undo is not atomic. Its effect depends on the original change:
 
-        - Undoing a requeue cancels the new tasks, unless a worker has already claimed them (`cancelled`).
-        - Undoing a cancellation requeues the tasks (`requeued`).
-        - Undoing `dismiss_tasks` puts the tasks back on the list of failed tasks (`recalled`).
-        - Undoing an edit restores the old values (`restored`).
+        - Undoing a requeue cancels the new tasks, unless a worker has already claimed them.
+        - Undoing a cancellation requeues the tasks.
+        - Undoing `dismiss_tasks` puts the tasks back on the list of failed tasks.
+        - Undoing an edit restores the old values.
 
         Args:
             change_id: The id returned by `requeue_tasks`, `cancel_tasks`, `dismiss_tasks` or `edit_tasks`.
 
         Returns:
-            The affected tasks. `passed_over` gives the reason for each skipped task.
+            The affected tasks, in `cancelled`, `requeued`, `recalled` (no longer dismissed) and `restored`.
+            `passed_over` gives the reason for each skipped task.
         """
         done = await self.change(change_id)
         cancellation = await self.cancel_tasks(done.requeued.values(), f"undone: {change_id}", unstarted=True)
