@@ -53,6 +53,19 @@ def test_damage_is_found(sample: SampleStore, damage: str, check: str, subject: 
     assert next(entry.wrong for entry in verified.checks if entry.name == check) >= len(descriptions)
 
 
+def test_a_damaged_brief_from_before_an_edit_is_found(sample: SampleStore) -> None:
+    """An undo would restore that brief, and an import would reject it."""
+    with sample.open() as store:
+        task_id = store.enqueue(queue="q", kind="k", brief={"version": 0})
+        for version in range(1, 40):
+            store.edit_tasks([task_id], brief={"version": version})
+        assert store.verify().ok
+        sql(sample.path, """update task_edits set brief = '{}' where brief = '{"version":38}'""")
+        findings = store.verify().findings
+
+    assert [(finding.check, finding.thing) for finding in findings] == [("briefs", f"task {task_id}")]
+
+
 def test_damaged_pages_are_found(sample: SampleStore) -> None:
     """A corrupt index is found by the `pages` check, and the other checks still run."""
     sql(

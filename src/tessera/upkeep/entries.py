@@ -278,7 +278,7 @@ class EditEntry(Model, frozen=True, tag="edit"):
 class RemovedReceipt(Model, frozen=True):
     """A record of how one attempt at a task ended, which is kept after the task is deleted.
 
-    `sha256` is the hash of the submitted result, or null if the task ended without one.
+    `sha256` is the hash of the submitted result, or null if this attempt ended without one.
     """
 
     fencing_token: Count
