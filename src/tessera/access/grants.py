@@ -113,7 +113,7 @@ def require_effect_class(caller: Caller, effect: int) -> None:
     if caller.effects is not None and effect not in caller.effects:
         raise ScopeDenied(
             f"the API key does not allow tasks with `{EFFECT_CLASSES[effect]}` side effects: "
-            "use a key that lists this value in `effect_classes`"
+            f"use a key whose `effect_classes` include `{EFFECT_CLASSES[effect]}`"
         )
 
 

@@ -39,7 +39,7 @@ COMMANDS: Final[Headings] = {
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
-        "requeue": ("tasks.commands", "Run one failed task again as a new task, and print its id."),
+        "requeue": ("tasks.commands", "Like `retry`, but for one task. Prints the new task's id."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
         "results": ("tasks.results", "List or export the results of a queue."),
         "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
@@ -98,7 +98,7 @@ COMMANDS: Final[Headings] = {
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Let an agent claim and submit tasks over MCP."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "approvals": ("access.keys", "Approve a new API key for risky tasks, such as deployments."),
+        "approvals": ("access.keys", "Allow the creation of an API key that can publish or deploy."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
@@ -118,7 +118,7 @@ COMMANDS: Final[Headings] = {
     "Agent coordination": {
         "message": ("message.commands", "Send, read and verify messages between agents."),
         "wake": ("wake", "Wake idle agents with a prompt, and track its delivery."),
-        "lite": ("lite", "Manage queues where others can audit who got each task."),
+        "lite": ("lite", "Manage queues that keep an audit log of who got each task."),
     },
 }
 # The commands that `tessera --help` lists, as they are typically called.
@@ -248,7 +248,7 @@ class Commands(Table):
     epilog="\b\nAll commands: tessera help --all    Details and examples: tessera help COMMAND\n"
     "Try coding agents: tessera demo     Run your own: tessera init && tessera up",
 )
-@click.option("--store", metavar="URL", help="Tessera's file, database or server. Default: ./tessera.db.")
+@click.option("--store", metavar="URL", help="Where data is kept: a path or URL. Default: ./tessera.db.")
 @click.version_option(VERSION, prog_name="tessera")
 def main(store: str | None) -> None:
     """A task queue for agent swarms."""

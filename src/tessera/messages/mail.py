@@ -294,7 +294,7 @@ class Mail:
         return verify.verify(self.catalog, subjects)
 
     def stuck(self, sender: str) -> abandon.AbandonedMessage:
-        """Return the message from an interrupted send that is blocking `sender`. Changes nothing.
+        """Return the partly sent message that prevents `sender` from sending more. Changes nothing.
 
         Args:
             sender: The sender's address or `AgentId`.

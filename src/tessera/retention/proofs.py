@@ -30,7 +30,7 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     rows = removed_tasks.visible(tx, caller, request.task_id)
     if not rows:
         raise NotFound(
-            "no removed task has this id: receipt proofs are available only after retention removes a task"
+            "cannot create a proof: proofs exist only for tasks that retention has removed; check the task id"
         )
     grants.require_queue_access(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")

@@ -42,7 +42,7 @@ class OpenClaim:
             return await lease_tasks()
 
     async def withdraw(self) -> None:
-        """Stop this request from leasing tasks, and wait for any running `attempt` call to finish."""
+        """Stop this claim from leasing tasks. If it is leasing some right now, wait for that to finish."""
         self._is_withdrawn = True
         async with self._attempting:
             pass

@@ -120,7 +120,7 @@ def load_rules(path: Path) -> list[Rule]:
     except OSError as error:
         raise InvalidRequest(f"cannot read {path}: {error.strerror}") from error
     except (LookupError, AttributeError, TypeError) as error:
-        raise InvalidRequest(f"{path}: text: unknown placeholder {error}; {PLACEHOLDERS}") from error
+        raise InvalidRequest(f"{path}: unknown placeholder {error} in `text`; {PLACEHOLDERS}") from error
     except (msgspec.ValidationError, ValueError) as error:
         raise InvalidRequest(f"{path}: {error}") from error
     if len({rule.name for rule in rules}) != len(rules):

@@ -24,7 +24,7 @@ class MemberRow(Row, frozen=True):
 
 
 class RemarkRow(Row, frozen=True):
-    """A task's question, cancellation reason or last error, depending on its state."""
+    """The text shown with a task: its open question, why it was cancelled, or its last error."""
 
     serial: int
     text: str | None

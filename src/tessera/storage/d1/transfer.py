@@ -52,7 +52,7 @@ def pages(
 ) -> Iterator[list[Row]]:
     """Yield a table's rows in pages, in key order, starting after the key `start`.
 
-    The SQL query `among`, if given, selects the rows to include.
+    Pass a SQL query as `among` to include only the rows that it selects.
     """
     columns = ", ".join(map(select_expression, table.columns))
     size, most = row_size(table.columns, len(table.columns)), _ROWS_PER_PAGE
