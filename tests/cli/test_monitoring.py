@@ -129,7 +129,7 @@ def test_control_characters_are_escaped(cli, store, enqueue) -> None:
 
 def test_result_without_a_view_raises() -> None:
     """A result without a view raises an error instead of printing nothing."""
-    with pytest.raises(TypeError, match="no view for NoneType"):
+    with pytest.raises(TypeError, match="no @view function is registered for the type NoneType"):
         view(None)
     assert view(models.Reaped(1))
 

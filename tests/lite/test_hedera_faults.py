@@ -166,7 +166,7 @@ def test_mismatched_mirror_message_fails_the_append(network: Network, log: Heder
         return ours(topic_id, b"another", *more)
 
     network.put = theirs
-    with pytest.raises(Unavailable, match="shows a different message") as raised:
+    with pytest.raises(Unavailable, match="returned different data") as raised:
         done(log.append(topic, message()))
     network.put = ours
 

@@ -372,7 +372,7 @@ def test_up_checks_the_reviewer_first(project: Project, cli: InProcess) -> None:
     project.write_config({"command": "true"}, review={"command": "no-such-reviewer --strict"})
     assert "no-such-reviewer is not installed" in cli.run("up", "--drain", code=1)
     project.write_config({"command": "true"}, review={"model": "large"})
-    assert "set its `program` or `command`" in cli.run("up", "--drain", code=1)
+    assert "set `program` or `command`" in cli.run("up", "--drain", code=1)
 
 
 @long_only
