@@ -5,13 +5,13 @@ therefore tracks a set of possible states for each task.
 
 Retention may have removed events, and the store counts how many. The gaps in the sequence numbers must add up
 to that count. If a task's first event was removed, its remaining transitions are checked, but its numbers of
-attempts and failures are not.
+attempts and failures are not. Events expire by queue, so a task that has changed queues may have lost any of
+its events. Its transitions are not checked.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from types import MappingProxyType
+from collections.abc import Iterator, Mapping, Set
 
 from msgspec import Struct
 
@@ -58,7 +58,7 @@ class _History(Struct, gc=False):
     """
 
     possible: int = _BIT[_NOTHING]
-    is_truncated: bool = False  # retention removed the task's first event
+    is_truncated: bool = False  # retention may have removed some of the task's events
     is_successor: bool = False  # a successor may have inherited parks
     imported: bool = False  # an imported task has no events from before the import
     claims: int = 0
@@ -76,16 +76,18 @@ class Audit:
     Pass in all events and results first, then the tasks. The methods yield the problems they find.
     """
 
-    def __init__(self, removed: int = 0, restores: Mapping[int, int] = MappingProxyType({})) -> None:
+    def __init__(self, removed: int, restores: Mapping[int, int], moved: Set[int]) -> None:
         """Start checking the event log.
 
         Args:
             removed: The number of events that retention deleted.
             restores: The jumps in event numbers that restoring a backup has caused. For example,
                 `{9000: 41}` means that event 9000 directly follows event 41.
+            moved: The serials of the tasks that have changed queues.
         """
         self._tasks: dict[int, _History] = {}
         self._removed, self._restores = removed, restores
+        self._may_have_gaps = moved if removed else frozenset[int]()
         self._missing = 0
         self._seq = 0
         self._at = 0
@@ -132,6 +134,8 @@ class Audit:
         history, item = self._tasks.pop(task.serial, _History()), f"task {task.task_id}"
         if self._removed and history.possible == _BIT[_NOTHING]:
             history.is_truncated, history.possible = True, -1  # retention removed all of its events
+        if task.serial in self._may_have_gaps:
+            history.is_truncated, history.possible = True, -1
         if not 0 <= task.state < len(STATES):
             yield item, f"has an unknown state ({task.state})"
             return
@@ -161,7 +165,7 @@ class Audit:
         name = EVENT_TYPES[event.type]
         if self._removed and history.possible == _BIT[_NOTHING] and not before & history.possible:
             history.is_truncated, history.possible = True, before
-        if not before & history.possible:
+        if not before & history.possible and event.serial not in self._may_have_gaps:
             yield (
                 item,
                 f"({name}) is not valid for task {event.task_id}, which was {_state_names(history.possible)}",

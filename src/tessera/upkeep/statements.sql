@@ -282,6 +282,11 @@ select (select count(*) from tasks) as tasks, (select count(*) from results) as 
   coalesce((select sum(removed) from retention_progress where what = 'events'), 0) as events_removed,
   (select count(*) from removed_tasks) as removed;
 
+-- name: moved_tasks
+-- row: Scalar
+-- The serials of the tasks that an edit has moved to another queue.
+select distinct e.serial as value from task_edits e join tasks t on t.serial = e.serial where e.queue <> t.queue;
+
 -- name: restores
 -- row: RestoredAt
 -- The sequence number of each restore event and of the event before it.

@@ -75,7 +75,8 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     """Run every check except the database engine's built-in integrity check."""
     sizes: Sizes = tx.one("sizes_to_check")
     restores: list[RestoredAt] = tx.all("restores", restored=EVENT_NUMBER["store_restored"])
-    audit = Audit(sizes.events_removed, {restore.seq: restore.last_seq for restore in restores})
+    moved = {row.value for row in tx.all("moved_tasks")}
+    audit = Audit(sizes.events_removed, {restore.seq: restore.last_seq for restore in restores}, moved)
     report.query("references", sizes.tasks, "references_wrong")
     report.check("briefs", sizes.tasks, chain(_check_briefs(tx, report), _check_earlier_briefs(tx)))
     report.check("receipts", sizes.results, _check_receipts(tx, report, audit))
