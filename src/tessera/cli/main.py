@@ -102,7 +102,7 @@ COMMANDS: Final[Headings] = {
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
-        "verify": ("maintenance.commands", "Check the store's integrity, or who produced a commit."),
+        "verify": ("maintenance.commands", "Check the store for damage, or check who made a git commit."),
         "backup": ("maintenance.commands", "Back up the store while it is in use."),
         "restore": ("maintenance.commands", "Restore a store from a backup."),
         "export": ("maintenance.export_store", "Export the store or some of its queues as JSON Lines."),

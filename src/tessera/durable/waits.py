@@ -179,7 +179,7 @@ class Waits:
 
     @cached_property
     def _parks(self) -> dict[str, list[tuple[dict[str, Any], Any]]]:
-        """The `(question details, answer)` pairs of each approval, oldest first, by the approval's key.
+        """Map each approval's key to its `(question details, answer)` pairs, oldest first.
 
         An approval can have several pairs, for example if it asked again after an invalid answer.
         """

@@ -81,7 +81,7 @@ class TopicCheck:
         return None
 
     def unknown(self, known: Collection[str]) -> str | None:
-        """Check that no winning claim is missing from the store. Return the first problem, or None.
+        """Check that the store has every claim that won a task. Return the first problem, or None.
 
         A claim wins if it is the first to request a task. `known` holds the ids of the stored claims. Only
         the log entries from the latest call to `rows()` are checked.

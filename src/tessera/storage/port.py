@@ -206,7 +206,7 @@ class CommitSummary(Struct, frozen=True):
 
     @property
     def may_revoke_keys(self) -> bool:
-        """True if this commit revoked an API key, or if another process wrote and so might have."""
+        """True if an API key may have been revoked. Assumed whenever another process has written."""
         return self.foreign or "key_revoked" in dict(self.events)
 
 
