@@ -534,7 +534,7 @@ def test_only_an_unedited_description_is_updated() -> None:
 def test_ticks_are_refused() -> None:
     text = '[[agents]]\ncommand = "true"\n[landing]\npush = "origin"\ntick = true\n'
     text += '[forge]\nkind = "gitea"\nurl = "http://127.0.0.1/o/n"\n[forge.pull_requests]\n'
-    with pytest.raises(InvalidRequest, match="remove `tick`"):
+    with pytest.raises(InvalidRequest, match="Remove `tick`"):
         config.parse(text.encode(), Path("swarm.toml"))
 
 

@@ -164,9 +164,7 @@ def _rules(file: str, document: dict[str, Any]) -> Rules:
     if isinstance(document.get("rules"), dict):
         raise _RulesError(("rules",), "start each rule with [[rules]], in double brackets")
     if not isinstance(document.get("channels", {}), dict):
-        raise _RulesError(
-            ("channels",), "`channels` is not a table: each channel needs its own [channels.NAME] table"
-        )
+        raise _RulesError(("channels",), "each channel needs its own [channels.NAME] table")
     for name, fields in document.get("channels", {}).items():
         if not isinstance(fields, dict):
             raise _RulesError(("channels", name), "each channel needs its own [channels.NAME] table")

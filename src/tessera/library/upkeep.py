@@ -197,6 +197,6 @@ class MaintenanceMethods:
         if keeper is None:
             raise InvalidRequest(
                 "this operation needs direct access to the store; use the store's file path or database URL "
-                "instead of the service's URL"
+                "on the store's machine"
             )
         return keeper()

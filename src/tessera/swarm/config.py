@@ -155,7 +155,7 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
             `.worktreeinclude` file are added. An ignored directory is searched only if a pattern names it.
         caches: Persistent directories that all worktrees share concurrently. Each key is a cache's name.
             Its value is where to symlink the cache in the worktree, or `""` for no symlink. A variable holds
-            each cache's path, such as `TESSERA_CACHE_PIP` for a cache named `pip`. Do not link
+            each cache's path: `TESSERA_CACHE_` followed by the cache's name in capitals. Do not link
             `node_modules`, which `npm ci` empties.
         ports: How many free, consecutive ports each worktree leases, as `TESSERA_PORT_0`, `TESSERA_PORT_1`,
             and so on.

@@ -77,7 +77,7 @@ class Feeds:
             return False
         if entry.cursor <= feed.head:
             raise LeftOut(
-                "cannot insert old items into a feed that already has newer ones; "
+                "cannot add old items to a feed that already has newer ones; "
                 "import the file into an empty store instead"
             )
         self._advance(entry, entry.cursor - 1)

@@ -219,17 +219,16 @@ def work(
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
 
-    MODULE:APP or FILE.py:APP runs a `tessera.App`. Without --store, the app decides which store to use.
+    MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
 
     A command reads the task's brief (its input) as JSON on stdin and prints its output as JSON. A non-zero
     exit code fails the attempt, with the end of stderr as the error. Heartbeats are automatic. The command
     also gets TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND,
     TESSERA_WORKER, TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
 
-    On SIGTERM or Ctrl-C, commands in progress are stopped and their tasks return to the queue. SIGUSR1 lets
-    the commands finish. The exit code is 1 if a result could not be submitted, or after repeated setup
-    failures such as a missing program. When an agent reaches a cost or token limit, a person is asked whether
-    to continue.
+    SIGTERM or Ctrl-C stops running commands and releases their tasks; SIGUSR1 lets them finish. The exit code
+    is 1 if a result could not be submitted, or after repeated setup failures such as a missing program. When
+    an agent reaches a cost or token limit, a person is asked whether to continue.
 
     \b
     Example:

@@ -53,7 +53,7 @@ class Checkout:
         ref = self.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1))
         if not ref:
             raise InvalidRequest(
-                f"{self.root} is not on a branch: run `git switch` to select the branch to merge into"
+                f"{self.root} is not on a branch: run `git switch` to choose the branch to merge into"
             )
         return ref.removeprefix(HEADS)
 
