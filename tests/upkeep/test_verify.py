@@ -53,17 +53,15 @@ def test_damage_is_found(sample: SampleStore, damage: str, check: str, subject: 
     assert next(entry.wrong for entry in verified.checks if entry.name == check) >= len(descriptions)
 
 
-def test_a_damaged_brief_from_before_an_edit_is_found(sample: SampleStore) -> None:
-    """An undo would restore that brief, and an import would reject it."""
+def test_an_edit_repairs_a_damaged_brief(sample: SampleStore) -> None:
+    """The damaged copy that is kept for undo must not make every later backup fail."""
     with sample.open() as store:
-        task_id = store.enqueue(queue="q", kind="k", brief={"version": 0})
-        for version in range(1, 40):
-            store.edit_tasks([task_id], brief={"version": version})
-        assert store.verify().ok
-        sql(sample.path, """update task_edits set brief = '{}' where brief = '{"version":38}'""")
-        findings = store.verify().findings
-
-    assert [(finding.check, finding.thing) for finding in findings] == [("briefs", f"task {task_id}")]
+        store.enqueue(queue="q", kind="k", brief={"version": 1}, task_id="edited")
+        sql(sample.path, "update briefs set brief = '{}' where serial = " + SERIAL.format("edited"))
+        change = store.edit_tasks(["edited"], brief={"version": 2})
+        assert store.verify().findings == []
+        store.undo_change(change.change_id)
+        assert [finding.thing for finding in store.verify().findings] == ["task edited"]
 
 
 def test_damaged_pages_are_found(sample: SampleStore) -> None:

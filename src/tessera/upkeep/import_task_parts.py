@@ -323,7 +323,7 @@ class TaskParts:
         if brief is not None and briefs.digest(brief) != entry.sha256:
             raise LeftOut(
                 f"edit {entry.number} of task {task_id} is damaged: `brief` (the task's input) does not "
-                "match `sha256`; export again, or run `tessera verify` on the original store"
+                "match `sha256`; if the export file was edited, export again"
             )
         self._plan.add(
             "import_edit",

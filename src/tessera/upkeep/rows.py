@@ -23,15 +23,6 @@ class BriefToCheck(Row, frozen=True):
     brief: bytes | None
 
 
-class EarlierBrief(Row, frozen=True):
-    """The input that a task had before an edit, and its stored hash, for verification."""
-
-    edit: int
-    task_id: str
-    sha256: str
-    brief: bytes
-
-
 class ResultToCheck(Row, frozen=True):
     """A result's stored receipt, and the values from which the receipt was computed."""
 

@@ -200,13 +200,6 @@ select t.serial, t.task_id, b.sha256, convert_to(b.brief, 'UTF8') as brief
 from tasks t left join briefs b on b.serial = t.serial
 where t.serial > :after order by t.serial limit :limit;
 
--- name: earlier_briefs_page
--- row: EarlierBrief
--- A page of the briefs that edits have replaced, as bytes.
-select e.edit, t.task_id, e.sha256, convert_to(e.brief, 'UTF8') as brief
-from task_edits e join tasks t on t.serial = e.serial
-where e.edit > :after and e.brief is not null order by e.edit limit :limit;
-
 -- name: results_page
 -- row: ResultToCheck
 -- A page of results with their task ids. Text is returned as bytes, as on the other engines.

@@ -78,7 +78,7 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     moved = {row.value for row in tx.all("moved_tasks")}
     audit = Audit(sizes.events_removed, {restore.seq: restore.last_seq for restore in restores}, moved)
     report.query("references", sizes.tasks, "references_wrong")
-    report.check("briefs", sizes.tasks, chain(_check_briefs(tx, report), _check_earlier_briefs(tx)))
+    report.check("briefs", sizes.tasks, _check_briefs(tx, report))
     report.check("receipts", sizes.results, _check_receipts(tx, report, audit))
     report.query("receipts", sizes.results, "results_twice")
     report.query("leases", sizes.leases, "leases_wrong", "uses_wrong")
@@ -189,16 +189,6 @@ def _check_briefs(tx: Transaction, report: _Report) -> Iterator[Problem]:
                 f"task {row.task_id}",
                 f"has stored brief hash {row.sha256}, but its brief hashes to {actual}",
             )
-
-
-def _check_earlier_briefs(tx: Transaction) -> Iterator[Problem]:
-    """Check the task inputs that are kept so that edits can be undone."""
-    after = 0
-    while rows := tx.all("earlier_briefs_page", after=after, limit=VERIFY_BYTES_PAGE):
-        for row in rows:
-            if hashlib.sha256(row.brief).hexdigest() != row.sha256:
-                yield f"task {row.task_id}", "has a brief from before an edit that does not match its hash"
-        after = rows[-1].edit
 
 
 def _check_receipts(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:
