@@ -60,10 +60,9 @@ def test_fault_at_every_disk_operation(
         assert filename is None or {filename} == committed
         if not failing.failed:
             break
-        is_in_flight = bool(alice.names("pending"))
         again = mail.send(ALICE, BOB, body, idempotency_key=key)
-        resumed = keyed or not committed or is_in_flight
-        assert begun <= {again} if resumed else again not in begun
+        is_retry = keyed or filename is None
+        assert begun <= {again} if is_retry else again not in begun
         assert {*bob.inbox()} - before == {*begun, again}
         assert [row["filename"] for row in alice.rows()] == bob.inbox()
     assert nth > 20

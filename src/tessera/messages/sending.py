@@ -88,12 +88,25 @@ def send(catalog: Catalog, book: Book, sender: Subject, to: Subject, draft: Draf
             earlier = _duplicate_of(locked, record, recovered)
             if earlier is not None:
                 return earlier
-            publication = Publication(locked.ledger, locked.index, record, boxes)
-            publish.run_steps(publication, catalog.runtime)
+            _publish(locked, record, boxes)
             return record.filename
     except OSError as error:
         detail = f"the message may not have been sent: {error.strerror}; send it again to resume"
         raise Unavailable(detail) from error
+
+
+def _publish(locked: Sender, record: Record, boxes: Boxes) -> None:
+    """Deliver a new message and record it as sent.
+
+    A disk error is ignored once the message has left `pending/`. The message is durable by then, and a retry
+    without an idempotency key would deliver it twice. The next send finishes the cleanup.
+    """
+    ledger = locked.ledger
+    try:
+        publish.run_steps(Publication(ledger, locked.index, record, boxes), locked.catalog.runtime)
+    except OSError:
+        if ledger.row(record.filename) is None or ledger.intent().record is not None:
+            raise
 
 
 def _require_current(subject: Subject) -> None:
