@@ -451,16 +451,16 @@ _ROWS: tuple[Row, ...] = (
         "GET", flag="history",
     ),
     Row(
-        "recall.search.search_nouns", "SearchNouns", "Nouns", "/v1/nouns", _STORE, "nouns search", "GET",
+        "recall.search.search_nouns", "SearchNouns", "Nouns", "/v1/nouns", _STORE, "documents search", "GET",
         tool="wide",
     ),
     Row(
-        "recall.search.noun", "NounRef", "Noun", "/v1/nouns/{place}/{key}", _STORE, "nouns show", "GET",
+        "recall.search.noun", "NounRef", "Noun", "/v1/nouns/{place}/{key}", _STORE, "documents show", "GET",
         tool="wide",
     ),
     Row(
         "recall.search.read_noun", "ReadNoun", "NounText", "/v1/nouns/{place}/{key}/text", _STORE,
-        "nouns read", "GET", tool="wide",
+        "documents read", "GET", tool="wide",
     ),
     Row(
         "recall.search.match_reflex", "MatchReflex", "Recalled", "/v1/reflexes", _STORE, "reflex match",
@@ -514,7 +514,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "access.keys.issue_approval", "ApprovalBody", "Approval", None,
-        "the owner, on the store's machine", "approvals issue",
+        "the owner, on the store's machine", "key-approvals issue",
     ),
 )  # fmt: skip
 

@@ -190,6 +190,15 @@ def test_help_all_lists_every_command(cli) -> None:
             assert f"\n  {name} " in text
 
 
+@pytest.mark.parametrize(("alias", "name"), [("nouns", "documents"), ("approvals", "key-approvals")])
+def test_a_released_name_is_an_alias(cli, alias: str, name: str) -> None:
+    """The released name runs the same command, whose help mentions it. The list shows one name only."""
+    root = click.Context(main)
+    assert main.get_command(root, alias) is main.get_command(root, name) is not None
+    assert f"`tessera {alias}` is an alias." in cli("help", name).stdout
+    assert f"\n  {alias} " not in cli("help", "--all").stdout
+
+
 def test_version(cli) -> None:
     """`--version` prints the version."""
     assert cli("--version").stdout.startswith("tessera, version ")

@@ -122,7 +122,7 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
     if token is None:
         raise ScopeDenied(
             "issuing a key that allows `public` side effects needs an approval token: "
-            "run `tessera approvals issue` on the store's machine"
+            "run `tessera key-approvals issue` on the store's machine"
         )
     sha256 = key_lookup.digest(token)
     found: ApprovalRow | None = tx.one("approval_hashed", approval_sha256=sha256)
@@ -130,7 +130,7 @@ def _check_approval(tx: Transaction, token: str | None, grant: ApprovalBody) -> 
     if found is None or not fresh or found.grant_json != _grant_json(grant):
         raise ScopeDenied(
             "the approval token is unknown, already used, expired, or for a key with other permissions: "
-            "get a new one with `tessera approvals issue`"
+            "get a new one with `tessera key-approvals issue`"
         )
     return sha256
 

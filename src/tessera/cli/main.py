@@ -34,12 +34,12 @@ COMMANDS: Final[Headings] = {
         "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
     "Tasks": {
-        "enqueue": ("tasks.commands", "Add a task, given its type and its input."),
+        "enqueue": ("tasks.commands", "Add a task, given its kind and JSON input."),
         "enqueue-batch": ("tasks.batches", "Add many tasks from a JSON, CSV or Markdown file."),
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
-        "requeue": ("tasks.commands", "Like `retry`, but for one task. Prints the new task's id."),
+        "requeue": ("tasks.commands", "Retry one task from a script. Prints the new task's id."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
         "results": ("tasks.results", "List or export the results of a queue."),
         "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
@@ -89,7 +89,7 @@ COMMANDS: Final[Headings] = {
         "blobs": ("data.blobs", "Store and fetch files by their hash."),
         "buckets": ("data.objects", "Create and list the buckets that `objects` stores files in."),
         "objects": ("data.objects", "Store versioned files in buckets."),
-        "nouns": ("data.nouns", "Run a full-text search over all records and objects."),
+        "documents": ("data.documents", "Search the text of all stored documents and files."),
         "reflex": ("data.reflex", "Save solutions to known problems, for agents to look up."),
     },
     "Server and access": {
@@ -98,11 +98,11 @@ COMMANDS: Final[Headings] = {
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
         "mcp": ("mcp.commands", "Let an agent claim and submit tasks over MCP."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
-        "approvals": ("access.keys", "Allow the creation of an API key that can publish or deploy."),
+        "key-approvals": ("access.keys", "Approve the creation of a high-risk API key."),
     },
     "Maintenance": {
         "doctor": ("maintenance.commands", "Diagnose problems with the store."),
-        "verify": ("maintenance.commands", "Check the store for damage, or check who made a git commit."),
+        "verify": ("maintenance.commands", "Verify the integrity of stored data or signed git commits."),
         "backup": ("maintenance.commands", "Back up the store while it is in use."),
         "restore": ("maintenance.commands", "Restore a store from a backup."),
         "export": ("maintenance.export_store", "Export the store or some of its queues as JSON Lines."),
@@ -112,15 +112,17 @@ COMMANDS: Final[Headings] = {
             "Move a store between SQLite, PostgreSQL and Cloudflare D1.",
         ),
         "retention": ("maintenance.retention", "Set how long data is kept, and delete old data."),
-        "reap": ("monitoring.commands", "Process expired leases, due retries and timeouts now."),
+        "reap": ("monitoring.commands", "Recover tasks whose leases expired, and apply timeouts."),
         "new-epoch": ("maintenance.commands", "Invalidate all leases. Run this after pg_restore or similar."),
     },
     "Agent coordination": {
         "message": ("message.commands", "Send, read and verify messages between agents."),
         "wake": ("wake", "Wake idle agents with a prompt, and track its delivery."),
-        "lite": ("lite", "Manage queues that keep an audit log of who got each task."),
+        "lite": ("lite", 'Manage "lite" queues, where an auditor can check each claim.'),
     },
 }
+# Other names that run a command. Help does not list them.
+ALIASES: Final = {"approvals": "key-approvals", "nouns": "documents"}
 # The commands that `tessera --help` lists, as they are typically called.
 FRONT_PAGE: Final = (
     "status",
@@ -178,8 +180,8 @@ class Commands(Table):
         return super().main(*args, **options)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Return the command called `cmd_name`. This includes `help`, which is not in the command table."""
-        return help_ if cmd_name == "help" else super().get_command(ctx, cmd_name)
+        """Return the command called `cmd_name`, which may also be `help` or an alias."""
+        return help_ if cmd_name == "help" else super().get_command(ctx, ALIASES.get(cmd_name, cmd_name))
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the short help that `tessera --help` shows. It fits an 80 by 24 terminal."""

@@ -1,4 +1,4 @@
-"""The `tessera keys` and `tessera approvals` commands. A key's secret is never a command argument."""
+"""The `tessera keys` and `tessera key-approvals` commands. A key's secret is never an argument."""
 
 from __future__ import annotations
 
@@ -86,22 +86,22 @@ def revoke(store: Tessera, emit: Any, key_id: str) -> None:
 
 
 @click.group()
-def approvals() -> None:
+def key_approvals() -> None:
     """Authorize the creation of API keys that may publish or deploy.
 
     Such a key is created with `--effect public`, which allows tasks with publicly visible side effects.
-    First, run `tessera approvals issue` to get a single-use token. Then pass the token to `tessera keys issue
-    --approval`.
+    First, run `tessera key-approvals issue` to get a single-use token. Then pass the token to `tessera keys
+    issue --approval`.
 
-    To approve an agent's branch, use `tessera review` instead.
+    `tessera approvals` is an alias. To approve an agent's branch, use `tessera review` instead.
 
     \b
     Example:
-      tessera approvals issue --queue releases --effect public
+      tessera key-approvals issue --queue releases --effect public
     """
 
 
-@approvals.command("issue")
+@key_approvals.command("issue")
 @options.grant
 @options.prints
 @options.makes_store
@@ -113,7 +113,7 @@ def issue_approval(store: Tessera, emit: Any, **grant: Any) -> None:
 
     \b
     Example:
-      tessera approvals issue --queue releases --effect public
+      tessera key-approvals issue --queue releases --effect public
       tessera keys issue --queue releases --effect public --approval TOKEN
     """
     emit(store.issue_approval(**options.given(**grant)))

@@ -42,5 +42,5 @@ def issued(response: models.IssuedKey) -> Renderable:
 
 @view
 def approval(response: models.Approval) -> Renderable:
-    """Render the single-use token printed by `tessera approvals issue`, and its expiry time."""
+    """Render the single-use token printed by `tessera key-approvals issue`, and its expiry time."""
     return Group(Text(response.approval, "bold"), Text(f"Valid for one key until {response.expires_at}."))

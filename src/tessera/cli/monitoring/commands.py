@@ -110,9 +110,10 @@ def _follow(store: Tessera, emit: Any, after: int, limit: int) -> None:
 @options.prints
 @options.takes_store
 def reap(store: Tessera, emit: Any) -> None:
-    """Process expired leases, due retries and timeouts now.
+    """Recover tasks whose leases expired, and apply timeouts.
 
-    A running service or worker does this automatically.
+    This also releases the retries whose delay has passed. A running service or worker does all of this
+    automatically.
 
     \b
     Example:

@@ -35,7 +35,7 @@ FIELDS: Final[dict[str, FieldDoc]] = {
     "answered_by": FieldDoc(None, "The name of the worker or API key that answered."),
     "alert_id": FieldDoc("al_0199d0a4c1b27c3a9f4e5d6b7a8c9e01", "The alert's id."),
     "approval": FieldDoc(
-        None, "An approval from `tessera approvals issue`. Required for the `public` effect class."
+        None, "An approval from `tessera key-approvals issue`. Required for the `public` effect class."
     ),
     "as_of": FieldDoc(_AT, "When this data was read."),
     "asked_at": FieldDoc(_AT, "When the question was asked."),

@@ -1,4 +1,4 @@
-"""The `tessera nouns` search commands. A "noun" is a stored JSON document or file."""
+"""The `tessera documents` commands, which search and read stored JSON documents and files."""
 
 from __future__ import annotations
 
@@ -21,21 +21,22 @@ home = click.option(
 
 
 @click.group()
-def nouns() -> None:
+def documents() -> None:
     """Search and read stored JSON documents and files.
 
-    A "noun" is anything in the search index: a JSON document stored with `tessera records`, or a file stored
-    with `tessera objects`.
+    These commands cover everything stored with `tessera records` and `tessera objects`.
+
+    `tessera nouns` is an alias. The JSON output and the API also call these documents "nouns".
 
     \b
     Example:
-      tessera nouns search "rotate signing keys"
-      tessera nouns show docs/runbook.md
-      tessera nouns read docs/runbook.md --first 2000 --length 1000
+      tessera documents search "rotate signing keys"
+      tessera documents show docs/runbook.md
+      tessera documents read docs/runbook.md --first 2000 --length 1000
     """
 
 
-@nouns.command()
+@documents.command()
 @click.argument("query")
 @click.option("--among", metavar="STORE", help="Search only this record store.")
 @click.option("--bucket", metavar="BUCKET", help="Search only this bucket. With --among, search both.")
@@ -53,13 +54,13 @@ def search(store: Tessera, emit: Any, query: str, among: str | None, bucket: str
 
     \b
     Example:
-      tessera nouns search "rotate signing keys" --bucket drafts
-      tessera nouns search -- --lease-seconds
+      tessera documents search "rotate signing keys" --bucket drafts
+      tessera documents search -- --lease-seconds
     """
     emit(models.Nouns(store.search_nouns(query, among, bucket, limit=limit)))
 
 
-@nouns.command()
+@documents.command()
 @ref
 @home
 @options.prints
@@ -72,12 +73,12 @@ def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
 
     \b
     Example:
-      tessera nouns show docs/runbook.md
+      tessera documents show docs/runbook.md
     """
     emit(store.noun(ref, home=home))
 
 
-@nouns.command()
+@documents.command()
 @ref
 @click.option("--first", type=int, default=0, metavar="N", help="Byte offset to start at. Default: 0.")
 @click.option(
@@ -90,11 +91,11 @@ def show(store: Tessera, emit: Any, ref: str, home: str | None) -> None:
 def read(store: Tessera, emit: Any, ref: str, first: int, length: int, **selector: Any) -> None:
     """Print part of the text of a stored document or file.
 
-    REF is shown in the results of `tessera nouns search`. For example, docs/runbook.md is the file runbook.md
-    in the bucket docs. The text is read as UTF-8. For other encodings, use `tessera objects get`.
+    REF is shown in the results of `tessera documents search`. For example, docs/runbook.md is the file
+    runbook.md in the bucket docs. The text is read as UTF-8. For other encodings, use `tessera objects get`.
 
     \b
     Example:
-      tessera nouns read docs/runbook.md --first 2000 --length 1000
+      tessera documents read docs/runbook.md --first 2000 --length 1000
     """
     emit(store.read_noun(ref, first, length, **selector))
