@@ -171,7 +171,7 @@ def test_changed_inputs_are_an_error_and_repeat_nothing(task, changed):
     task.answer()
     inputs[changed] += 1
 
-    assert "differs from its record" in task.answer().last_error
+    assert "has changed since an earlier attempt" in task.answer().last_error
     assert set(task.calls.values()) == {1}
 
 

@@ -74,7 +74,7 @@ def test_abandon_requires_a_stuck_message(mail: Mail, world: World, alice: Agent
     with pytest.raises(NotFound, match="no partly sent message"):
         mail.abandon(ALICE)
     interrupt_send(mail, world, "message.row")
-    with pytest.raises(InvalidState, match="does not block the agent's later messages"):
+    with pytest.raises(InvalidState, match="it was already delivered"):
         mail.abandon(ALICE)
     mail.send(ALICE, BOB, "two")
     assert len(mail.sent(ALICE).messages) == 3

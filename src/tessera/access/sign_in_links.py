@@ -123,8 +123,8 @@ def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> tuple[Call
     recipient = msgspec.json.decode(found.grant_json, type=Recipient)
     if recipient.uid is not None and not attempt.uids <= {recipient.uid, 0}:
         raise Unauthorized(
-            "This link was created by another user of this machine. "
-            "Ask them to create a new link with `tessera sign-in --any-user`."
+            "This link was created by another user of this machine, and only that user can open it. "
+            "For a link that anyone can open, run `tessera sign-in --any-user`."
         )
     name = f"{recipient.user} (web UI)"
     key: KeyRow | None = tx.one("key_of_links", name=name, until=tx.now + SESSION_SECONDS * SECOND_US)

@@ -1,4 +1,4 @@
-"""The options of a task function and of one call to it, and their validation."""
+"""Define and validate the options for declaring a task and for enqueuing it."""
 
 from __future__ import annotations
 

@@ -182,14 +182,13 @@ class Replay:
             # An entry from before the latest matched run belongs to a path that the function has left.
             is_expected = detail.get("position") == call.position and detail["run"] >= self._latest_run
             if is_expected and entry.key not in self._matched and entry.error is None:
-                found = (
-                    f"{call.name!r} now has another function or other arguments"
+                change = (
+                    f"{call.name!r} now has a different function or different arguments"
                     if entry.name == call.name
                     else f"it was {entry.name!r} and is now {call.name!r}"
                 )
                 raise CodeChanged(
-                    self._task_id,
-                    f"step {call.position} differs from its record in an earlier attempt: {found}",
+                    self._task_id, f"step {call.position} has changed since an earlier attempt: {change}"
                 )
 
 

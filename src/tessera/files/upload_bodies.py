@@ -34,7 +34,7 @@ def chunk_reader(body: bytes | BinaryIO) -> Callable[[], bytes | memoryview]:
 
 
 def _read(file: BinaryIO) -> bytes:
-    """Read the next chunk of a file. Rejects text files, and non-blocking files that have no data yet."""
+    """Read the next chunk of a file, which must be open in binary, blocking mode."""
     piece: object = file.read(CHUNK_BYTES_MAX)
     if not isinstance(piece, bytes):
         raise InvalidRequest("body: the file did not return bytes: open it in binary mode, with blocking I/O")

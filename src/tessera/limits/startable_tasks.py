@@ -151,7 +151,7 @@ class Reopening(Struct, frozen=True):
     limit: int = GROUPS_RECHECKED
 
     def write(self, tx: Transaction) -> None:
-        """Unblock the tasks on the wait list `self.key`, so that claims consider them again."""
+        """Unblock the task groups that were waiting for the resource, so that workers can claim them."""
         tx.save_any("reopen_line" if "*" in self.key else "reopen_held", [self])
 
 

@@ -40,10 +40,11 @@ class ReadyTask(reservations.Requesting, Protocol):
     def created_at(self) -> int: ...
 
 
-class Opened(Struct, frozen=True):
-    """SQL parameters for creating or unblocking a task group, so that its tasks can be claimed.
+class OpenGroup(Struct, frozen=True):
+    """SQL parameters that mark a task group as open.
 
-    The tasks of a group have the same queue, kind, priority, resources and allowed side effects.
+    A task group is a set of tasks with identical scheduling requirements. Workers only claim tasks from open
+    groups.
     """
 
     queue: int
@@ -131,11 +132,11 @@ def ready(tx: Transaction, tasks: Sequence[ReadyTask]) -> None:
     Call this whenever a task becomes claimable. Call it again if a claimable task's queue, kind or priority
     changes.
     """
-    opened: dict[tuple[object, ...], Opened] = {}
+    opened: dict[tuple[object, ...], OpenGroup] = {}
     for task in tasks:
         if task.uses is not None:
             group = task.queue, task.kind, task.effect, task.priority, task.uses
-            opened.setdefault(group, Opened(*group, task.created_at))
+            opened.setdefault(group, OpenGroup(*group, task.created_at))
     if opened:
         tx.save_all("open_groups", list(opened.values()))
         reservations.request(tx, tasks)

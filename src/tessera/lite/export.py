@@ -1,6 +1,7 @@
 """Operations that let an auditor export the log of which agent claimed which task.
 
-Ids in the log are hashed with a secret, which can be exported too.
+The log shows agent ids and task ids only as keyed hashes. To match them to the real ids, the auditor also
+needs the secret key.
 """
 
 from __future__ import annotations

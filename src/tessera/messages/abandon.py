@@ -69,8 +69,7 @@ def _in_flight(ledger: Ledger) -> Record:
     intent.require_consistent()
     if ledger.row(intent.record.filename) is not None:
         raise InvalidState(
-            f"nothing to abandon: message {intent.record.filename} was already delivered, so it does not "
-            "block the agent's later messages"
+            f"there is no need to abandon message {intent.record.filename}: it was already delivered"
         )
     return intent.record
 

@@ -70,8 +70,8 @@ def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
     if active is not None and newest is not None and newest.filename == active.filename:
         if ledger_documents.digest(newest) != active.record_digest:
             raise LedgerDamaged(
-                f"cannot resume an interrupted send: {ledger.sent.path}/active.json does not match the sent "
-                f"message in messages/{active.filename}.json"
+                f"cannot resume an interrupted send: {ledger.sent.path}/active.json is damaged (it has the "
+                f"wrong checksum for message {active.filename})"
             )
         if record is not None and record != newest:
             raise LedgerDamaged(

@@ -1,4 +1,4 @@
-"""Enqueue the tasks of a plan file, and update queued tasks that were since edited in the file.
+"""Enqueue the tasks of a plan file. If the file has been edited, update the tasks that are still queued.
 
 Every write is idempotent and dependencies are stored first, so an interrupted run can simply be repeated.
 """

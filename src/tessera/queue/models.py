@@ -620,10 +620,9 @@ class Extended(Answer, frozen=True):
 
 
 class ReadLease(Model, frozen=True):
-    """A request for one slice of a large field of a lease, such as the task's input or notes.
+    """A request for one chunk of a task field that was too large to return with the lease.
 
-    `part` names the field (`brief` is the input). The response has up to `length` bytes of the field's JSON
-    text, starting at offset `first`.
+    `part` is the name of the field. The chunk starts at byte offset `first` and has up to `length` bytes.
     """
 
     task_id: KnownId

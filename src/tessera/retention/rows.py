@@ -30,9 +30,10 @@ class SweepRow(Row, frozen=True):
 
 
 class EndedTask(Row, frozen=True):
-    """A finished task.
+    """A finished task that retention may delete.
 
-    In a query for descendants, `generation` is the task's depth below the queried ancestor.
+    Attributes:
+        generation: 0 for a task selected for deletion, 1 for its children, and so on.
     """
 
     serial: int

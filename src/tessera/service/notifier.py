@@ -48,10 +48,7 @@ class Notifier:
                 del self._waiting[name]
 
     def on_commit(self, news: CommitSummary) -> None:
-        """Wake the requests that are waiting for what a database transaction just changed.
-
-        Requests wait for new events, for new feed items, or for a task to finish.
-        """
+        """After a commit, wake the requests that wait for new events, feed items or finished tasks."""
         if not self._waiting:
             return
         if news.foreign:

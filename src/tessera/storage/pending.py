@@ -1,6 +1,6 @@
-"""Buffers a transaction's events, after-commit callbacks and changes to task counts, for all engines.
+"""Work that a transaction defers until it commits.
 
-The engine writes the counts and events once, just before the commit.
+New events and updated task counts are written just before the commit. Callbacks run after it.
 """
 
 from __future__ import annotations

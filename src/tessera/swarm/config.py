@@ -109,8 +109,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError("a live session cannot have a `fallback`: remove `fallback` or `live`")
         if self.command and any(fallback.program for fallback in self.fallback):
             raise ValueError(
-                "agents that run a `command` cannot fall back to another program:"
-                " remove `program` from their `fallback`"
+                "`fallback.program` is not allowed in an [[agents]] block that sets `command`:"
+                " remove `fallback.program`"
             )
         Rules(self.allow)  # raises ValueError for an invalid rule
 

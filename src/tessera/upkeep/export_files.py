@@ -49,7 +49,10 @@ def feeds(tx: Transaction, after: str) -> Pages:
 
 
 def buckets(tx: Transaction, after: str) -> Pages:
-    """Yield the buckets (named containers for files), except for unchanged built-in ones."""
+    """Yield the buckets (named containers for files) to export.
+
+    Every store has the built-in buckets, so those are skipped unless their description was edited.
+    """
     while rows := tx.all("buckets_page", after=after, limit=_ROWS_PER_READ):
         for row in rows:
             if row.name not in BUILT_IN_BUCKETS:

@@ -114,9 +114,9 @@ class Objects:
         return self._plan.tx.one("object_version", bucket=bucket, key=name[1], version=version)
 
     def close(self) -> None:
-        """Queue the final writes: each object's latest version, bucket totals and search index entries.
+        """Finish importing objects. Call this once all object entries have been read.
 
-        Call this after the last `take()`.
+        It schedules updates to the bucket totals, the search index, and each object's latest version.
         """
         plan = self._plan
         objects: Counter[str] = Counter()

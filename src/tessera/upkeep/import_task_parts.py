@@ -305,8 +305,8 @@ class TaskParts:
                 )
             if int(found[1]) < changed_at:
                 raise LeftOut(
-                    f"the store's older copy of this {kind} was kept, because imports never overwrite data; "
-                    "to get the newer copy, import the file into an empty store"
+                    f"this {kind} is newer in the file than in the store, but an import cannot update "
+                    "existing data; import the file into an empty store instead"
                 )
             return False
         self._named[kind, name] = entry.task_id, str(changed_at)

@@ -112,8 +112,8 @@ def retry(tx: Transaction, request: Retry) -> dict[str, Any]:
         raise InvalidState(f"only a failed message can be retried; this one is {row.state}", state=row.state)
     if request.expect_total_attempts not in (None, row.total_attempts):
         raise InvalidState(
-            "the message was not retried, because `expect_total_attempts` does not match the "
-            f"{row.total_attempts} delivery attempts made so far: check its status with `tessera wake show`",
+            f"the message was not retried: `expect_total_attempts` is {request.expect_total_attempts}, but "
+            f"the actual count is {row.total_attempts}; check the message with `tessera wake show`",
             state=row.state,
             total_attempts=row.total_attempts,
         )

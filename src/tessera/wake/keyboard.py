@@ -84,7 +84,10 @@ class Keyboard:
         self._written: dict[str, str] = {}  # Recently submitted wakes -> their last text.
 
     def keys(self, data: bytes, now_us: int) -> bytes:
-        """Process the user's keystrokes, and return those that can go to the agent without delay."""
+        """Return the user's keystrokes to forward to the agent.
+
+        While Tessera is typing a prompt, keystrokes are held back instead, until `release()` is called.
+        """
         if _UNTYPED.fullmatch(data):
             return data
         self._last_key_us = now_us

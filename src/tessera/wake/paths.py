@@ -17,7 +17,8 @@ LOCK = "wake.lock"
 def run_directory(environ: Mapping[str, str] = os.environ) -> Path:
     """Return the directory of the service's socket.
 
-    This is TESSERA_WAKE_HOME if set, or else a subdirectory of XDG_RUNTIME_DIR, or else of XDG_STATE_HOME.
+    The default is under XDG_RUNTIME_DIR if that is set, and otherwise under XDG_STATE_HOME. TESSERA_WAKE_HOME
+    overrides it.
     """
     if home := environ.get("TESSERA_WAKE_HOME"):
         return Path(home)

@@ -2,9 +2,8 @@
 
 The store's clock and the local clock need not agree; they only have to run at the same rate.
 
-Responses carry a timestamp from the store's clock. The store took that timestamp after the request was sent
-and before the response arrived. This module assumes the earliest possibility, the moment of sending, so the
-estimated deadline is never later than the true deadline.
+A response's timestamp shows how much time the lease has left. This module counts that time from when the
+request was sent, not from when the response arrived. Network delay can make the estimate early, but not late.
 """
 
 from __future__ import annotations

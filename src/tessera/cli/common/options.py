@@ -465,11 +465,10 @@ task_filters = combined(
 
 
 def _current_token(ctx: click.Context, param: click.Parameter, given: int) -> int:
-    """Return the fencing token that the command should use. This is normally `given`.
+    """Refresh the TOKEN argument if it was inherited from `tessera work`.
 
-    `tessera work` passes a token to each child process in TESSERA_FENCING_TOKEN. That token goes out of date
-    when the worker renews the lease. So if `given` matches the variable, read the current token from the
-    worker's lease file instead.
+    The token (the number that identifies a lease) changes when the worker renews the lease. The inherited
+    value may therefore be out of date, so read the current one from the worker's lease file.
     """
     known = (os.environ.get("TESSERA_TASK_ID"), os.environ.get("TESSERA_FENCING_TOKEN"))
     path = os.environ.get("TESSERA_LEASE_FILE")

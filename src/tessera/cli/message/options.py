@@ -90,8 +90,8 @@ def _default_catalog() -> str:
 def actor(as_: str | None) -> str:
     """Return the agent on whose behalf the command runs.
 
-    `as_` is the value of `--as` or TESSERA_AGENT, such as `dev3.builder`. If it is empty, the agent's id is
-    read from the environment. Raise `UsageError` if no agent is specified.
+    `as_` is the value of `--as` or TESSERA_AGENT, such as `dev3.builder`. If it is empty, fall back to the
+    agent id in ST_AGENT. Raise `UsageError` if no agent is specified.
     """
     if as_:
         return as_

@@ -168,8 +168,8 @@ class Work(Handlers):
     ) -> Response:
         """Render a question with its form. After an error, the form keeps the submitted values.
 
-        `mode` selects separate fields, plain text or JSON. The default is separate fields, if they can be
-        generated from the schema.
+        `mode` is the style of form: "fields", "text" or "json". The default is "fields" if the schema allows
+        it.
         """
         fields = _fields(schema)
         if mode not in _MODES or (mode == "fields" and fields is None):

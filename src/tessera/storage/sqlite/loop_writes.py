@@ -1,10 +1,9 @@
 """Runs SQLite writes for async application code, using the same connection as synchronous callers.
 
-Operations that arrive during one iteration of the event loop share a transaction. It begins and commits
-within a single callback, so application code never runs while it is open.
+Operations that arrive during one iteration of the event loop share a transaction. A transaction normally
+runs on the loop without yielding, so no application code can run in the middle of it.
 
-Anything that may block runs in a thread: disk syncs, checkpoints, and transactions that must wait for the
-write lock.
+To avoid blocking the loop, a thread handles disk syncs, checkpoints and waits for the write lock.
 
 Why: docs/decisions/sqlite.md#workers-share-the-librarys-writer
 """

@@ -65,8 +65,8 @@ def find(settings: config.Forge, env: Mapping[str, str]) -> Token:
             return Token(value, source)
     names = [*filter(None, [settings.token_env]), *for_host(settings.kind, address, env)]
     log_in = f"gh auth login --hostname {address.host}" if address.is_github else "tea login add"
-    variable = f"set {names[0]}" if names else "name its variable in `token_env` under [forge]"
-    raise InvalidRequest(f"found no token for {address.host}: {variable}, or run `{log_in}`")
+    variable = names[0] if names else "a variable and name it in `token_env` under [forge]"
+    raise InvalidRequest(f"found no token for {address.host}: set {variable}, or run `{log_in}`")
 
 
 def _candidates(settings: config.Forge, env: Mapping[str, str]) -> Iterator[tuple[str, str]]:

@@ -33,11 +33,13 @@ class Merger:
     def merge(self, visit: Visit, pull_request: PullRequest, if_refused: Awaited) -> Outcome | str | None:
         """Merge `pull_request` on the forge, after running the check command on a local trial merge.
 
-        `if_refused` is the status to show if the forge refuses the merge. For example, `Awaited.REVIEW` shows
-        "waiting for review".
+        Args:
+            if_refused: The status to show if the forge refuses the merge, such as "waiting for review".
 
         Returns:
-            None on success. If the check fails, its error text. If a retry is needed, an `Outcome`.
+            - None, if the pull request was merged.
+            - The check's error text, if the check failed.
+            - An `Outcome`, if the merge must be tried again later, as when the forge refuses it.
         """
         if visit.state.refusals and visit.now_us < (retry_at_us := _retry_at_us(visit)):
             return visit.wait(if_refused, retry_at_us)

@@ -40,14 +40,11 @@ ANSWERS_MAX: Final = 3  # including the first
 POLL_SECONDS: Final = 0.2
 USAGE_POLLS: Final = 10  # between two records of the usage
 BUDGET_WAIT_SECONDS: Final = 5.0
-_OVER_BUDGET: Final = "has spent its budget for one review"
+_OVER_BUDGET: Final = "The reviewer has spent its budget for one review."
 
 
 class GaveUp(Exception):
-    """The reviewer agent produced no verdict, and retrying would not help.
-
-    The message completes a sentence that starts with "The reviewer", as in "did not finish".
-    """
+    """The reviewer agent produced no verdict, and retrying would not help. Users see the message."""
 
 
 class Limited(Exception):
@@ -186,7 +183,7 @@ class Reviewer:
         while not (await asyncio.wait({conversation}, timeout=POLL_SECONDS))[0]:
             context.check()
             if self._runtime.elapsed_us() >= deadline_us:
-                raise GaveUp(f"did not finish within {self._timeout_seconds:g} seconds")
+                raise GaveUp(f"The reviewer did not finish within {self._timeout_seconds:g} seconds.")
             if (polls := polls + 1) % USAGE_POLLS == 0:
                 await asyncio.to_thread(jobs.note, "in_progress")
 
@@ -227,4 +224,4 @@ async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
         except ValueError as error:
             problem = str(error)
             request = prompt.correction(review_id, problem)
-    raise GaveUp(f"gave no readable verdict in {ANSWERS_MAX} answers: {problem}")
+    raise GaveUp(f"The reviewer gave no readable verdict in {ANSWERS_MAX} answers: {problem}.")

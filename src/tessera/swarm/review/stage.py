@@ -148,7 +148,7 @@ class ReviewStage:
         except Limited:
             return Postponed(self._delay(candidate))
         except GaveUp as reason:
-            _save(context, replace(review, escalation=f"The reviewer {reason}."))
+            _save(context, replace(review, escalation=str(reason)))
         except AgentError as error:
             failures, cause = (
                 review.failures + 1,

@@ -179,7 +179,7 @@ def _listen(listener: socket.socket, endpoint: Endpoint) -> bool:
         if error.errno != errno.EADDRNOTAVAIL or listener.family != socket.AF_INET6:
             raise OSError(
                 f"cannot forward {endpoint} into the sandbox ({error.strerror})."
-                " If your setup command starts a server on that port, give the server another port"
+                " The port may be in use: if your setup command starts a server on it, use another port"
             ) from None
         listener.close()
         return False

@@ -38,9 +38,9 @@ def attach(document: Document, item: Item, lines: list[int]) -> None:
 
 
 def attach_to_lone_items(document: Document, items: dict[Entry, Item]) -> None:
-    """Append the unindented text below a standalone checkbox to that item's body.
+    """Treat the unindented text below a checkbox as that item's description.
 
-    Text below a run of several checkboxes is left out.
+    If several checkboxes appear in a row, the text below them is not added to any of them.
     """
     below = following(document, items)
     top = [entry for entry in items if entry.parent is None]

@@ -1,4 +1,4 @@
-"""Read the output of `gh issue list --json`. Any field that was not requested is missing."""
+"""Read the output of `gh issue list --json`. The user chooses the fields, so some may be absent."""
 
 from __future__ import annotations
 

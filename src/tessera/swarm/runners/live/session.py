@@ -146,9 +146,9 @@ class LiveSession:
         return strays.detached_from(self.terminal.pid) if self._options.is_sandboxed else set()
 
     def end_commands(self, spared: Collection[str]) -> None:
-        """Terminate the commands that a sandboxed agent is running.
+        """Terminate the processes that a sandboxed agent started, except those in `spared`.
 
-        `spared` lists the processes to leave running, as returned by an earlier call of `commands`.
+        To get a value for `spared`, call `self.commands()`.
         """
         if self._options.is_sandboxed and self.terminal.is_running:
             strays.end_detached_from(self.terminal.pid, spared)

@@ -144,7 +144,10 @@ class LiveTask:
                 stream.write(event.end, event.omitted_bytes)
 
     def _read_activity(self) -> str | None:
-        """Report progress, usage and stalls. Return the agent's final message if the task is over."""
+        """Poll the agent once. Return its final message if it has finished the task, or else None.
+
+        This also records the task's progress and token usage, and checks whether the agent has stalled.
+        """
         terminal = self._session.terminal
         if not terminal.is_running:
             raise ProgramError(
