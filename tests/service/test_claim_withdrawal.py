@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
+import tessera
 from tessera.access.grants import OWNER
 from tessera.queue.models import Claim
 from tessera.service.claim_withdrawal import OpenClaims, WithdrawnError
-from tests.service.running import BackgroundCall, RunningService
+from tests.service.running import BackgroundCall, RunningService, serving
 from tests.service.test_waiting import eventually
+from tests.support.long_runs import cases
+from tests.system.cloudflare.databases import Databases
 
 
 def wait_for_long_polls(service: RunningService, count: int) -> None:
     eventually(lambda: f"\ntessera_waiting {count}".encode() in service.get("/metrics").body)
 
 
-@pytest.mark.parametrize("path", ["claim", "claim-batch"])
-def test_a_withdrawn_claim_leases_nothing(service: RunningService, path: str) -> None:
+def check_withdrawal(service: RunningService, path: str) -> None:
     """The first connection stays open, as it can behind a proxy. The task goes to the next waiting worker."""
     queue = service.queue(f"withdrawn-{path}")
 
@@ -37,6 +41,25 @@ def test_a_withdrawn_claim_leases_nothing(service: RunningService, path: str) ->
     assert (staying.result(10).json["task_id"], staying.result().json["attempts"]) == (task_id, 1)
     service.enqueue(queue)
     assert claim().status == 200, "the idempotency key can be used again"
+
+
+@pytest.mark.parametrize("path", ["claim", "claim-batch"])
+def test_a_withdrawn_claim_leases_nothing(service: RunningService, path: str) -> None:
+    check_withdrawal(service, path)
+
+
+@pytest.mark.external
+@cases("engine", "postgres", "d1")
+def test_a_claim_is_withdrawn_on_other_engines(request, tmp_path: Path, engine: str) -> None:
+    with ExitStack() as stack:
+        is_d1 = engine == "d1"
+        url = stack.enter_context(Databases()).urls[0] if is_d1 else request.getfixturevalue("store_dsn")
+        with tessera.open(url) as store:
+            admin = store.issue_key(name="admin", scopes=["admin"]).key
+        service = stack.enter_context(serving(tmp_path, "--store", url))
+        service.admin = admin
+
+        check_withdrawal(service, "claim")
 
 
 def test_a_withdrawal_waits_for_the_attempt_in_progress() -> None:
