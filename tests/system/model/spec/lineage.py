@@ -125,11 +125,12 @@ def _select(
     sources: list[Task] = []
     refused: list[Task] = []
     requeued = {view["requeued_from"] for view in model.observed.tasks.values()}
+    continued = [task for task in named if not model.current(task).ended or is_superseded(model, task)]
     while True:
         # Of two tasks with one unique key, the store picks the one that is requeued.
         for task in sorted(dict.fromkeys(candidates), key=lambda task: task.task_id not in requeued):
             (sources if _can_requeue(model, task, task in restarted, sources) else refused).append(task)
-        lineages = {task.lineage for task in (*named, *sources)}
+        lineages = {task.lineage for task in (*continued, *sources)}
         failures = [
             model.current(task)
             for task in (open_failures(model) if downstream else [])
