@@ -113,9 +113,8 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     check_pause_length(caller, request.seconds)
     if not request.seconds:
         grants.require_admin(caller)
-    pauses = planned(
-        tx, caller, queue, [(request.kind or "", request.resource or "")], request.seconds, request.reason
-    )
+    target = request.kind or "", request.resource or ""
+    pauses = planned(tx, queue, [target], request.seconds, request.reason, may_shorten=caller.admin)
     shared = SharedResources(tx)
     shared.read(filter(None, [request.resource]))
     until, queues = pauses[0].paused_until, {other.queue: other for other in pauses[0].sharing}
@@ -171,16 +170,17 @@ def lock_for_release(tx: Transaction, task: TaskRow, targets: list[tuple[str, st
 
 def planned(
     tx: Transaction,
-    caller: Caller,
     queue: QueueRow,
     targets: list[tuple[str, str]],
     seconds: float,
     reason: str | None,
+    *,
+    may_shorten: bool,
 ) -> list[Pause]:
     """Build a pause for each (kind, resource) pair in `targets`, without saving anything.
 
-    If a target is already paused for longer than `seconds`, the longer pause is kept, unless the caller is an
-    admin.
+    If a target is already paused for longer than `seconds`, the longer pause is kept, unless `may_shorten`
+    is set.
     """
     until = tx.now + int(seconds * SECOND_US)
     pauses = []
@@ -190,7 +190,7 @@ def planned(
         is_shared = resource and SharedRules(tx).of(resource)
         users = tx.all("queues_with_resource", resource=resource) if is_shared else ()
         sharing = tuple(other for other in users if other.queue != queue.queue)
-        if before > until and not caller.admin:
+        if before > until and not may_shorten:
             assert row is not None
             pauses.append(Pause(queue.queue, resource, kind, before, row.reason, sharing))
         else:

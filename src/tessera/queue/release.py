@@ -16,7 +16,8 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     The task becomes ready again, immediately or after a delay. Its running LLM calls are asked to stop.
 
     After hitting a provider's rate limit, set `pause_seconds` to also pause other tasks that use the same
-    resources. If this task uses no resources, tasks of the same `kind` are paused.
+    resources. If this task uses no resources, tasks of the same `kind` are paused. A longer pause that is
+    already in effect is kept.
     """
     queue_limits.check_pause_length(caller, request.pause_seconds)
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
@@ -27,7 +28,7 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     if request.pause_seconds:
         things = queue_limits.pause_targets(task, request.resource)
         queue_limits.lock_for_release(tx, task, things)
-        pauses = queue_limits.planned(tx, caller, queue, things, request.pause_seconds, None)
+        pauses = queue_limits.planned(tx, queue, things, request.pause_seconds, None, may_shorten=False)
     runtime.reach("release.read")
 
     tasks.move(tx, task, released, "released", caller.key_id)

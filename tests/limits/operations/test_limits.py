@@ -131,6 +131,20 @@ def test_rate_limit(harness: StoreHarness) -> None:
     assert claimed(harness) == ["r1", "a2", "a3"]
 
 
+def test_a_release_never_shortens_a_pause(harness: StoreHarness) -> None:
+    """Concurrent calls get different Retry-After values, and a local worker has admin rights."""
+    store = harness.store
+    put(harness, "a0", "a1", uses=["account:a"])
+    assert claimed(harness) == ["a0", "a1"]
+    store.release("a0", 1, pause_seconds=60)
+    store.release("a1", 1, pause_seconds=1)
+
+    harness.world.pass_seconds(59)
+    assert claimed(harness) == []
+    harness.world.pass_seconds(1)
+    assert claimed(harness) == ["a0", "a1"]
+
+
 def test_a_pause(harness: StoreHarness) -> None:
     """A rate-limited worker pauses its task's resources, and nothing using them starts during the pause."""
     store, worker = harness.store, harness.key()
