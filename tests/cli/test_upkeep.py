@@ -202,6 +202,28 @@ def test_failed_export_keeps_the_previous_file(cli, store, enqueue) -> None:
         next(store.as_key(store.issue_key(scopes=["admin"]).key).export())
 
 
+@pytest.mark.parametrize("command", ["export", "results q", "objects get nouns k"])
+@pytest.mark.parametrize("spelling", ["{url}", "{url}-wal", "link"])
+def test_output_never_replaces_the_store(cli, store, enqueue, url, command: str, spelling: str) -> None:
+    task_id = enqueue()
+    store.put_object("nouns", "k", b"data")
+    Path("link").symlink_to(url)
+
+    rejected = cli(*command.split(), "-o", spelling.format(url=url), code=1)
+
+    assert "belongs to the store itself" in rejected.stderr
+    assert cli.json("tasks", "show", task_id)["state"] == "ready"
+
+
+def test_import_says_what_to_do_with_a_bad_file(cli, enqueue) -> None:
+    enqueue()
+    cli("backup", "backup.db")
+    Path("cut.jsonl").write_text(cli("export").stdout[:-10])
+
+    assert "use `tessera restore`" in cli("import", "backup.db", "--store", "new.db", code=1).stderr
+    assert "To resume, import an intact" in cli("import", "cut.jsonl", "--store", "new.db", code=1).stderr
+
+
 def test_export_lists_the_data_it_omits(cli, store, enqueue) -> None:
     enqueue(brief={"picture": store.put_blob(b"used")})
     store.put_blob(b"unused")

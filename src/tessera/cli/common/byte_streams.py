@@ -122,6 +122,8 @@ def opened(target: str) -> Iterator[BinaryIO]:
         yield cast(BinaryIO, click.open_file(STANDARD, "wb"))
         return
     try:
+        if _is_store(target):
+            raise InvalidRequest(f"--output: {target} belongs to the store itself: choose another file")
         if os.path.exists(target) and not os.path.isfile(target):  # a device or a pipe
             with open(target, "wb") as file:
                 yield file
@@ -130,6 +132,18 @@ def opened(target: str) -> Iterator[BinaryIO]:
                 yield file
     except OSError as error:
         raise InvalidRequest(f"--output: cannot write {target}: {error.strerror}") from error
+
+
+def _is_store(target: str) -> bool:
+    """Return True if `target` is the current command's SQLite store, or one of its auxiliary files."""
+    from tessera.core.store_urls import file_of
+    from tessera.storage import store_files
+
+    try:
+        path = file_of(click.get_current_context().params["url"])
+    except InvalidRequest:  # the store is not a file
+        return False
+    return any(store_files.same(path + suffix, target) for suffix in ("", *store_files.SIDECARS))
 
 
 def size_of(file: BinaryIO) -> int | None:

@@ -138,6 +138,8 @@ def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
 def restore(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
     """Restore a store from a backup.
 
+    FILE must come from `tessera backup`. To load a file from `tessera export`, use `tessera import`.
+
     Releases all leases, and rejects workers that still hold an old fencing token. Fencing tokens and event
     numbers jump far ahead, so that numbers issued between the backup and the restore are not reused.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
 import msgspec
@@ -18,17 +18,13 @@ if TYPE_CHECKING:
     from tessera.core.progress import ProgressCallback
     from tessera.library import Tessera
 
+_RESUME: Final = "Earlier lines may have been imported. To resume, import an intact copy of the file."
+_NOT_AN_EXPORT: Final = "If the file is a backup, use `tessera restore`."
+
 
 @click.command("export")
 @click.argument("queues", metavar="[QUEUE]...", nargs=-1, shell_complete=options.complete_queues)
-@click.option(
-    "--output",
-    "target",
-    type=click.Path(dir_okay=False),
-    default=byte_streams.STANDARD,
-    metavar="FILE",
-    help="File to write. Default: standard output.",
-)
+@byte_streams.target
 @click.option(
     "--records/--no-records",
     default=None,
@@ -109,6 +105,9 @@ def _lines(file: BinaryIO, on_progress: ProgressCallback) -> Iterator[dict[str, 
             except RecursionError as error:
                 raise click.ClickException(f"line {number}: nested too deeply") from error
             except msgspec.MsgspecError as error:
-                raise click.ClickException(f"line {number} is not a JSON object: {error}") from error
+                advice = _RESUME if number > 1 else _NOT_AN_EXPORT
+                raise click.ClickException(
+                    f"line {number} is not a JSON object: {error}. {advice}"
+                ) from error
     except ValueError as error:
-        raise click.ClickException(f"cannot read the export: {error}") from error
+        raise click.ClickException(f"cannot read the export: {error}. {_NOT_AN_EXPORT}") from error
