@@ -150,6 +150,15 @@ def test_stopping_worker_still_submits_its_result(store, outage, monkeypatch) ->
     assert store.results(task_id)[0].output == "an hour's work"
 
 
+def test_silent_work_is_told_which_limit_it_reached(world, held) -> None:
+    while run(held.heartbeat())[0] is LeaseStatus.LIVE:
+        assert held.why_lost() is None
+        world.pass_seconds(4)
+
+    assert not run(held.was_handed_back())
+    assert "`lease_seconds`" in held.why_lost()
+
+
 def test_active_work_gets_a_renewed_lease(world, store, held, outage) -> None:
     """Only work that reported progress gets a renewal, and its result is accepted even if the renewal's
     response was lost.

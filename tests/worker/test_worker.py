@@ -276,7 +276,8 @@ def test_a_lost_lease_interrupts_a_coroutine(backend) -> None:
         finally:
             seen.append(context.lost)
 
-    assert worker.run_once().word == "lost"
+    report = worker.run_once()
+    assert (report.word, report.why) == ("lost", "the task was cancelled")
     assert seen == [True]
 
 

@@ -191,7 +191,8 @@ class Attempt:
     async def _finish(self) -> Report:
         if self._context.lost:
             self._discard_outcome()
-            return self._report(reports.LOST, "the lease ended while the handler was running")
+            why = self._held.why_lost() or "the lease ended while the handler was running"
+            return self._report(reports.LOST, why)
         outcome = self._outcome()
         try:
             return await self._apply_outcome(outcome)
@@ -199,7 +200,10 @@ class Attempt:
             if self._handed_back or await self._held.was_handed_back():
                 return self._report(reports.HANDED_BACK)
             unanswered = isinstance(rejection, TRANSIENT_ERRORS) and not isinstance(outcome, Release)
-            return self._report(reports.LOST, f"{rejection.code}: {rejection.detail}", result_lost=unanswered)
+            why = f"{rejection.code}: {rejection.detail}"
+            if isinstance(rejection, errors.StaleLease) and (cause := self._held.why_lost()):
+                why = f"{rejection.code}: {cause}"
+            return self._report(reports.LOST, why, result_lost=unanswered)
 
     def _outcome(self) -> Any:
         """Return the handler's return value or exception, or `Release` if the handler was stopped."""

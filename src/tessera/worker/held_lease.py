@@ -101,6 +101,7 @@ class HeldLease:
         self._made_progress = False  # this process reported progress under the current lease
         self._last_progress_at: str | None = None  # of the report that justified the last renewal
         self._may_renew = True
+        self._was_cancelled = False
         self._renewing_token: int | None = None  # the fencing token for which a renewal was requested
 
     @property
@@ -343,8 +344,20 @@ class HeldLease:
         # Releasing or waiting leaves no result. Assume that one of them happened if the lease is over
         # and the task has neither failed nor been cancelled.
         is_live = task.state == "leased" and task.fencing_token == lease.fencing_token
-        uncounted = task.state != "cancelled" and task.failures == lease.failures
+        self._was_cancelled = task.state == "cancelled"
+        uncounted = not self._was_cancelled and task.failures == lease.failures
         return lease.fencing_token in tokens or (uncounted and not is_live)
+
+    def why_lost(self) -> str | None:
+        """Return why the lease ended, if that is known. Call `was_handed_back` first."""
+        if self._was_cancelled:
+            return "the task was cancelled"
+        is_overdue = self._runtime.elapsed_us() >= self._clock.local_us(self.lease.hard_expires_at)
+        if is_overdue:
+            return (
+                "the lease reached the queue's `lease_seconds`; long tasks must report progress to renew it"
+            )
+        return None
 
     def limit_wait(self, seconds: float, *, results: bool) -> None:
         """Allow at most `seconds` for releasing the task, because the worker is shutting down.
