@@ -201,3 +201,31 @@ def test_a_requeued_task_still_shows_its_error(cli: Cli, failed: Tessera) -> Non
 def test_a_mistyped_command_gets_one_suggestion(cli: Cli) -> None:
     """Only the closest command is suggested."""
     assert "Did you mean 'status'?" in cli("stauts", code=2).stderr
+
+
+def test_a_timed_pause_is_not_hidden(any_cli: Cli, store: Tessera) -> None:
+    """`unpause` does not end it, so both that command and `status` name the one that does."""
+    store.enqueue(queue="q", kind="k", brief={})
+    store.pause_starts("q", 300)
+
+    assert "To end that pause: tessera limits pause q 0" in any_cli("unpause", "q").stderr
+    (problem,) = any_cli.json("status")["attention"]
+    assert problem["summary"].startswith("queue q is paused until ")
+    any_cli(*shlex.split(problem["command"])[1:])
+    assert any_cli.json("status")["attention"] == []
+    assert any_cli("unpause", "q").stderr == ""
+
+
+def test_cancel_takes_its_reason_either_way(cli: Cli, store: Tessera) -> None:
+    for task_id, reason in (("a", ["stale"]), ("b", ["--reason", "stale"])):
+        store.enqueue(queue="q", kind="k", brief={}, task_id=task_id)
+        assert "give one reason" in cli("cancel", task_id, code=2).stderr
+        cli("cancel", task_id, *reason)
+        assert store.task(task_id).cancel_reason == "stale"
+
+
+def test_a_search_for_an_id_points_to_logs(cli: Cli, failed: Tessera) -> None:
+    failed.enqueue(queue="q", kind="k", brief={}, task_id="nightly")
+
+    assert "tessera logs nightly" in cli("search", "nightly").stderr
+    assert cli("search", "zeppelin").stderr == ""

@@ -240,6 +240,7 @@ def test_the_help_command_equals_the_flag(cli, words: str) -> None:
         ("undo x", "'tasks undo'"),
         ("help backlog", "'queues backlog'"),
         ("dlq", "'failures'"),
+        ("queue list", "'queues'"),
         ("resume q", "tessera unpause QUEUE"),
     ],
 )

@@ -34,6 +34,16 @@ def test_brief_is_stdin_and_stdout_is_the_output(cli, store, enqueue) -> None:
     assert len(stderr.splitlines()) == 1
 
 
+def test_a_drain_explains_that_its_queue_is_paused(cli, store, enqueue) -> None:
+    enqueue()
+    store.pause_queue("q")
+
+    with cli.process(*WORK, "--drain", "--", "cat") as process:
+        assert "tessera unpause q" in process.stderr.readline()
+        store.resume_queue("q")
+        assert process.wait(20) == 0
+
+
 def test_quiet_omits_successful_tasks(cli, enqueue) -> None:
     """`--quiet` omits the line for a successful task."""
     enqueue()

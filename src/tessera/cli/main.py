@@ -211,13 +211,15 @@ class Commands(Table):
     def _suggestions(self, ctx: click.Context, word: str) -> list[str]:
         """Return the commands to suggest when `word` is not a command.
 
-        Try a synonym first (`kill` suggests `cancel`), then subcommands named `word`, then the closest
-        spelling.
+        Try a synonym first (`kill` suggests `cancel`), then the plural, then subcommands named `word`, then
+        the closest spelling.
         """
         from difflib import get_close_matches
 
         if word in SYNONYMS:
             return [SYNONYMS[word]]
+        if f"{word}s" in self.rows:
+            return [f"{word}s"]
         groups = ((name, self.get_command(ctx, name)) for name in self.rows)
         found = [name for name, group in groups if isinstance(group, click.Group) and word in group.commands]
         subcommands = [f"{name} {word}" for name in sorted(found, key=lambda name: name != "tasks")[:3]]

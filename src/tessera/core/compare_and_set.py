@@ -12,9 +12,10 @@ def next_version(current: int | None, expected: int | None, what: str) -> int:
     """
     if current != expected:
         state = "does not exist" if current is None else f"is at version {current}"
-        raise VersionConflict(
-            f"the {what} {state}, but the write expected a different version: "
-            "check the current version, then retry",
-            current_version=current,
+        cause = (
+            f"but the write was for a new {what}: to replace it, pass that number as the expected version"
+            if expected is None
+            else f"but the write expected version {expected}: check the current version, then retry"
         )
+        raise VersionConflict(f"the {what} {state}, {cause}", current_version=current)
     return 1 if current is None else current + 1

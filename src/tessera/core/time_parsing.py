@@ -30,7 +30,10 @@ _YEAR_10000_MS: Final = 253_402_300_800_000
 # Smaller numbers are read as seconds, because as milliseconds they would fall before 1973.
 _MILLISECONDS_FROM: Final = 100_000_000_000
 DURATIONS: Final = "seconds, or units such as 90s, 5m, 1h30m, 2d"
-INSTANTS: Final = "a date (2026-12-24), a date and time (2026-12-24 15:30), how long ago (2h), or a Unix time"
+INSTANTS: Final = (
+    "a date (2026-12-24, today, yesterday), a date and time (2026-12-24 15:30), how long ago (2h), "
+    "or a Unix time"
+)
 
 
 def seconds(text: str) -> float:

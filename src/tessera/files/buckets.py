@@ -14,7 +14,7 @@ def require_bucket(tx: Transaction, name: str) -> BucketRow:
     """Return a bucket by name, or raise `NotFound`."""
     bucket: BucketRow | None = tx.one("bucket_named", name=name)
     if bucket is None:
-        raise NotFound("the bucket does not exist: create it with define_bucket (tessera buckets define)")
+        raise NotFound("the bucket does not exist: create it with `tessera buckets define NAME`")
     return bucket
 
 

@@ -15,6 +15,7 @@ from msgspec import Struct, structs
 from tessera.cli.common.text_layout import STYLES, Group, Renderable, Table, Text, duration, view
 from tessera.cli.handover.views import answer_command
 from tessera.cli.monitoring.pull_requests import open_pull_requests, user_task_id
+from tessera.cli.queues.limit_views import timed_pause
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
@@ -153,6 +154,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
         Problem("paused", f"queue {name} is paused", f"tessera unpause {name}", name)
         for name in sorted(paused)
     ]
+    attention += _timed_pauses(store, totals)
     if root is not None:
         suffix = f"@{platform.node()}:{root}"  # of the names of this repository's workers
         problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
@@ -297,6 +299,14 @@ def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
             "stalled", f"{text} (for {age})", f"tessera work {name} --worker NAME -- COMMAND", name
         )
         yield Row(f"stalled {name}", ("stalled", text, age, "", name), name, problem=problem)
+
+
+def _timed_pauses(store: Tessera, totals: dict[str, models.QueueCounts]) -> Iterator[Problem]:
+    """Yield the queues that are idle because of `tessera limits pause`. Each check costs a request."""
+    idle = (name for name, counts in totals.items() if counts.ready and not counts.leased)
+    for name in islice(idle, STATUS_ROWS_MAX):
+        if pause := timed_pause(store, name):
+            yield Problem("paused", pause, f"tessera limits pause {name} 0", name)
 
 
 def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Row]:

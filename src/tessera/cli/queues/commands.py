@@ -121,7 +121,11 @@ def resume(store: Tessera, emit: Any, name: str) -> None:
       tessera unpause builds
       tessera queues resume builds
     """
+    from tessera.cli.queues.limit_views import timed_pause
+
     _report_state(emit, store.resume_queue(name))
+    if pause := timed_pause(store, name):
+        options.hint(f"However, {pause}. To end that pause: tessera limits pause {name} 0")
 
 
 def _report_state(emit: Any, queue: Any) -> None:

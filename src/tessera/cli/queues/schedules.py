@@ -200,3 +200,4 @@ def remove(store: Tessera, emit: Any, name: str) -> None:
       tessera schedules remove nightly
     """
     emit(store.remove_schedule(name))
+    options.hint(f"Removed schedule {name}. Its existing tasks are kept.")

@@ -35,7 +35,7 @@ _follow = click.option("--follow", is_flag=True, help="If the task was requeued,
     multiple=True,
     metavar="ID",
     type=options.TASK_ID,
-    help="Start only after this task has finished. Repeatable.",
+    help="Start after this task ends, even if it fails or is cancelled. Repeatable.",
 )
 @click.option(
     "--task-id",
@@ -295,17 +295,23 @@ def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool
 
 @click.command()
 @options.task
-@click.argument("reason")
+@click.argument("reason", required=False)
+@click.option("--reason", "reason_option", metavar="TEXT", help="Another way to give REASON.")
 @options.prints
 @options.takes_store
-def cancel(store: Tessera, emit: Any, task_id: str, reason: str) -> None:
+def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_option: str | None) -> None:
     """Cancel a task and its unfinished child tasks, at any depth.
+
+    A running task stops at its worker's next heartbeat. Tasks that depend on the cancelled task stop waiting
+    for it. To cancel many tasks, or to be able to undo, use `tessera tasks cancel`.
 
     \b
     Example:
       tessera cancel t_0198c2 "no longer needed"
     """
-    emit(store.cancel(task_id, reason))
+    if (reason is None) == (reason_option is None):
+        raise click.UsageError('give one reason, as in: tessera cancel TASK "no longer needed"')
+    emit(store.cancel(task_id, reason or reason_option or ""))
 
 
 @click.command()

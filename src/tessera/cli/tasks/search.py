@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -73,7 +74,10 @@ def find(
         number = store.count_tasks(**filters)
         emit(models.TaskCount(count=number, looked=number, next=None))
         return
-    emit(full_page(store.find_tasks, limit, after, sort=sort, **filters))
+    page = full_page(store.find_tasks, limit, after, sort=sort, **filters)
+    emit(page)
+    if len(words) == 1 and not page.tasks:
+        options.hint(f"Task ids are not searched. To show a task by its id: tessera logs {quote(words[0])}")
 
 
 @click.command()

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import functools
 import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera.cli.common import options
+from tessera.core.errors import TesseraError
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -112,7 +114,7 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     help="Concurrent tasks.  [default: 1; app: 16]",
 )
 @click.option("--once", is_flag=True, help="Wait for one task, run it and exit.")
-@click.option("--drain", is_flag=True, help="Exit when no task is ready, leased or waiting.")
+@click.option("--drain", is_flag=True, help="Exit when all tasks have ended, even delayed ones.")
 @click.option(
     "--poll",
     "poll_seconds",
@@ -247,6 +249,8 @@ def work(
     params = click.get_current_context().params
     reporter, queues = TerminalReporter(quiet), (queue, *also)
     env = store_environment(str(params["url"]), params["key_file"])
+    if drain and not quiet:
+        _mention_pauses(store, queues)
     breaker = None if keep_going or once else CircuitBreaker()
     if agents["agent"] is None and not agents["worktree"]:
         if agents["sandbox"]:
@@ -282,3 +286,13 @@ def work(
             run_worker(runner, once=once, drain=drain)
     if reporter.result_lost:
         raise click.exceptions.Exit(1)
+
+
+def _mention_pauses(store: Tessera, queues: tuple[str, ...]) -> None:
+    """Explain why the worker will be idle, if one of its queues is paused."""
+    with suppress(TesseraError):  # the worker reports these
+        for queue in store.queues():
+            if queue.paused and queue.name in queues:
+                click.echo(
+                    f"Queue {queue.name} is paused. Waiting for: tessera unpause {queue.name}", err=True
+                )
