@@ -44,3 +44,57 @@ def test_dead_children_run_again_with_their_steps(store: tessera.Tessera, way: s
 
     assert handle.result(timeout=0) == [3, 33, 63]
     assert (sorted(ran), sorted(paid)) == ([1, 12], [0, 1, 2, 10, 11, 12, 20, 21, 22])
+
+
+def test_an_approval_does_not_cover_a_child_that_was_retried_later(store: tessera.Tessera) -> None:
+    app, broken = tessera.App(store, queue="q"), {"b"}
+
+    @app.task(retries=0)
+    def draft(text: str) -> str:
+        if text in broken:
+            raise ConnectionError
+        return text
+
+    @app.task
+    async def publish(context: tessera.TaskContext) -> list[str]:
+        drafts = await context.map(draft, "ab", return_exceptions=True)
+        return (
+            [each for each in drafts if isinstance(each, str)] if await context.approval("Publish?") else []
+        )
+
+    def work() -> str:
+        list(iter(app.worker().run_once, None))
+        return handle.state()
+
+    handle = publish.enqueue()
+    assert work() == "waiting"
+    broken.clear()
+    store.requeue(store.tasks(state="dead").tasks[0].task_id)
+    work()
+
+    store.resume(handle.task_id, True)
+    assert work() == "waiting"
+    store.resume(handle.task_id, True)
+    assert (work(), handle.result(timeout=0)) == ("done", ["a", "b"])
+
+
+def test_an_approval_does_not_cover_a_child_with_new_arguments(store: tessera.Tessera) -> None:
+    app, tone = tessera.App(store, queue="q"), ["polite"]
+
+    @app.task
+    def draft(text: str) -> str:
+        return text
+
+    @app.task(rerun_changed=True)
+    async def publish(context: tessera.TaskContext) -> str | None:
+        text = await context.call(draft, tone[0])
+        return text if await context.approval("Publish?") else None
+
+    handle = publish.enqueue()
+    for answer in (True, False):
+        list(iter(app.worker().run_once, None))
+        store.resume(handle.task_id, answer)
+        tone[0] = "rude"
+    list(iter(app.worker().run_once, None))
+
+    assert handle.result(timeout=0) is None

@@ -46,7 +46,7 @@ class Execution:
         self.deferred: list[Entry] = []
         self.is_over = False
         self.number = 0  # counts the runs that recorded something, across requeues; 0 until `open`
-        self.latest_result = 0  # the latest run that produced a step result which the function has seen
+        self.latest_result = 0  # the latest run that produced a result which the function has seen
         self.busy = 0  # async steps and store requests in progress
         self.when_idle: asyncio.Event | None = None
         self.elapsed_us = self.held.link.runtime.elapsed_us

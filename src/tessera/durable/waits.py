@@ -224,7 +224,26 @@ class Waits:
         self._end(call)
         if any(child.task_id != child.original_id for child in found):  # an earlier run may have seen it fail
             self._execution.replay.allow_changes()
+        self._note_results(call, found)
         return [self._result(task, child) for child in found]
+
+    def _note_results(self, call: Call, children: list[models.ChildResult]) -> None:
+        """Record which run first saw these results, so that no older answer can approve them.
+
+        The results are as old as the call, unless a failed child has since been requeued and has succeeded.
+        """
+        execution, key = self._execution, call.key
+        if retried := [
+            each.task_id for each in children if each.task_id != each.original_id and each.state == "done"
+        ]:
+            key = f"{call.key}:retried:{digest(*retried)}"
+        entry = execution.journal.recorded.get(key)
+        run = execution.number if entry is None else entry.detail["run"]
+        if retried:
+            execution.deferred.append(
+                {"key": key, "name": call.name, "kind": "internal", "detail": {"run": run}}
+            )
+        execution.latest_result = max(execution.latest_result, run)
 
     def _result(self, task: Task[..., Any], child: models.ChildResult) -> Any:
         if child.state != "done" or child.error is not None:
