@@ -51,3 +51,9 @@ def test_a_dependent_that_no_longer_waits_is_named(cli, store):
 
 def test_a_dependent_that_is_requeued_too_is_not_named(cli):
     assert cli("tasks", "requeue", "part", "total").stderr == ""
+
+
+def test_resume_names_the_successor(cli, store) -> None:
+    successor = store.requeue("part")
+
+    assert f"tessera resume {successor} INPUT" in cli("resume", "part", "true", code=1).stderr

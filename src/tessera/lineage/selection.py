@@ -26,7 +26,8 @@ from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 
 _INPUTS_REMOVED: Final = (
-    "retention has removed a required child, dependency or output: enqueue the work again"
+    "retention has removed a required child, dependency or output, or an import left it out: "
+    "enqueue the work again"
 )
 
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from tessera import models
 from tessera.cli.common import answers, options
-from tessera.core.errors import TesseraError
+from tessera.core.errors import InvalidState, TesseraError
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -292,7 +293,13 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
     value = answers.resolve(
         input, lambda: (asked for asked in store.questions(task_id, open=True).questions if asked.park)
     )
-    task = store.resume(task_id, value, park)
+    try:
+        task = store.resume(task_id, value, park)
+    except InvalidState:
+        with suppress(TesseraError):  # the successor may be in a queue that this key cannot read
+            if (latest := store.task(task_id, follow=True).task_id) != task_id:
+                options.hint(f"The task was requeued. To answer its successor: tessera resume {latest} INPUT")
+        raise
     if options.wants_json():
         emit(task)
     else:

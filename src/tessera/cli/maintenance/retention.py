@@ -101,7 +101,9 @@ def set_(
             return
         if expired.number:
             click.echo(
-                f"{expired.number:,} {what} are older than this and will be removed. {BACKUP_HINT}", err=True
+                f"{expired.number:,} {what} are older than this and will be removed, unless other tasks "
+                f"still need them. {BACKUP_HINT}",
+                err=True,
             )
             if not yes and not sys.stdin.isatty():
                 raise click.UsageError("Cannot ask for confirmation without a terminal. Add --yes.")
