@@ -194,7 +194,7 @@ def test_a_step_that_timed_out_times_out_again(task):
 
 @pytest.mark.parametrize(
     ("name", "prompt", "difference"),
-    [("draft", "other", "other arguments"), ("renamed", "a", "it was 'draft' and is now 'renamed'")],
+    [("draft", "other", "different arguments"), ("renamed", "a", "it was 'draft' and is now 'renamed'")],
 )
 def test_changed_code_is_an_error_even_if_the_function_catches_it(task, name, prompt, difference):
     def before(context):
@@ -270,6 +270,118 @@ def test_costs_count_once_across_replays(task):
         ("m", 7, 3, 0.25),
         (None, None, None, 0.5),
     ]
+
+
+def test_each_model_of_a_step_gets_its_own_cost(task):
+    def cascade():
+        for model, usd in (("small", 1), ("large", 10), ("small", 2)):
+            record_cost(usd, model=model)
+
+    def flow(context):
+        context.step("cascade", cascade)
+        context.sleep(1)
+
+    task.run(flow)
+    task.world.pass_seconds(1)
+    task.output(flow)
+
+    assert {each.name: each.cost_usd for each in task.store.costs().models} == {"small": 3, "large": 10}
+
+
+@pytest.mark.parametrize("counts", [{"input_tokens": 5}, {"prompt_tokens": 1_205}], ids=["apart", "included"])
+def test_cached_tokens_count_once_as_input(task, counts):
+    usage = {"cache_read_input_tokens": 1_000, "cache_creation_input_tokens": 200, **counts}
+
+    task.output(lambda context: context.step("respond", dict, usage=usage))
+
+    assert task.store.costs().tokens == 1_205
+
+
+def test_a_lone_surrogate_is_paid_for_once(task):
+    def respond():
+        record_cost(1)
+        return "cut \ud83d"
+
+    ended = task.run(lambda context: context.step("respond", respond))
+
+    assert (ended.state, task.store.costs().total_usd) == ("dead", 1)
+    assert "step 'respond' cannot be recorded: value: contains a lone surrogate" in ended.last_error
+
+
+def test_a_forgotten_await_does_not_approve(task):
+    async def flow(context):
+        if context.approval("Publish?"):
+            await context.step("publish", task.model, "a")
+
+    ended = task.run(flow)
+
+    assert (ended.state, task.calls) == ("dead", {})
+    assert "without `await`" in ended.last_error
+
+
+def test_an_approval_that_is_stored_but_never_awaited_fails_the_task(task):
+    async def flow(context):
+        approved = context.approval("Publish?")
+        return "published" if approved else "refused"
+
+    assert "without `await`" in task.run(flow).last_error
+
+
+@pytest.mark.parametrize("wrap", [lambda pending: pending, asyncio.create_task, asyncio.gather])
+def test_an_approval_may_be_tested_before_it_is_awaited(task, wrap):
+    async def flow(context):
+        if pending := context.approval("Publish?"):
+            return await wrap(pending)
+        return None
+
+    assert task.run(flow).state == "waiting"
+    task.store.resume(task.task_id, False)
+    assert task.output(flow) in (False, [False])
+
+
+def test_steps_that_differ_only_in_an_object_get_a_warning(task, caplog):
+    client = object()
+
+    def flow(context):
+        for _ in range(3):
+            context.step("same", bool, client)
+        assert not caplog.records
+        for text in "abc":
+            context.step("each", bool, SimpleNamespace(text=text))
+
+    task.output(flow)
+
+    (record,) = caplog.records
+    assert "'each' differ only in a SimpleNamespace argument" in record.getMessage()
+
+
+def test_a_replayed_validation_error_lists_its_problems(task):
+    class Review(pydantic.BaseModel):
+        score: int = pydantic.Field(gt=0)
+        tags: list[int]
+        text: str
+
+        @pydantic.field_validator("text")
+        @classmethod
+        def reject(cls, text):
+            raise ValueError("too rudé")
+
+    seen = []
+
+    def flow(context):
+        try:
+            context.step("parse", Review.model_validate_json, '{"score": 0, "tags": [1, "x"], "text": ""}')
+        except pydantic.ValidationError as error:
+            short = error.errors(include_url=False, include_input=False)
+            seen.append(repr((error.title, error.error_count(), error.errors(), short, error.json(indent=2))))
+        context.sleep(1)
+
+    task.run(flow)
+    task.world.pass_seconds(1)
+    task.output(flow)
+
+    assert seen[1] == seen[0]
+    assert seen[0].startswith("('Review', 3, ")
 
 
 def test_a_worker_whose_lease_expired_between_steps_starts_no_further_step(task):
@@ -512,7 +624,7 @@ def test_a_change_after_concurrent_steps_is_an_error_and_never_reuses_an_approva
     task.store.resume(task.task_id, True)
     prompt[0] = "b"
 
-    assert "step 3 differs" in task.run(flow).last_error
+    assert "step 3 has changed" in task.run(flow).last_error
     task.requeue()
     assert task.run(flow, rerun_changed=True).wait_reason == "input"
     task.store.resume(task.task_id, True)

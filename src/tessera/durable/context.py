@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from tessera.core.errors import TaskFailed
 from tessera.durable import usage, values
+from tessera.durable.await_guard import GuardedApproval
 from tessera.durable.errors import ApprovalTimeout
 from tessera.durable.execution import Execution, Suspended
 from tessera.durable.options import Duration
@@ -119,7 +120,8 @@ class BaseContext:
         """Record the cost of an LLM call, so that it appears in `tessera steps` and `tessera costs`.
 
         Inside a step, the amounts are added to that step. Outside a step, they get their own entry, named
-        "cost". Running the task function again does not count them twice.
+        "cost", as does each further model of a step. Running the task function again does not count them
+        twice.
 
         Args:
             usd: The cost in US dollars.
@@ -313,7 +315,9 @@ class TaskContext(BaseContext):
         Raises:
             ApprovalTimeout: No answer arrived in time.
         """
-        return self._wait(self._approval(question, answer_type, timeout), _answer)
+        return GuardedApproval(
+            self._wait(self._approval(question, answer_type, timeout), _answer), self._execution
+        )
 
     def call(self, task: Task[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         """Run another task as a child, and wait for its result without holding a worker.

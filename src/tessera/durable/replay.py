@@ -2,8 +2,8 @@
 
 A call's key is built from its name, a digest of its inputs, and the number of identical calls before it.
 Concurrent branches (asyncio tasks or threads) can therefore replay in any order, and a recorded result is
-never returned for different inputs. The order of calls is used only to detect that sequential code has
-changed.
+never returned for different data. Other objects, such as clients, count only by their type. The order of
+calls detects that sequential code has changed.
 
 Why: docs/decisions/durable.md
 """
@@ -24,6 +24,7 @@ from tessera import models
 from tessera.core.limits import STEP_NAME_CHARS_MAX
 from tessera.durable.errors import CodeChanged
 from tessera.worker.outcomes import Failed
+from tessera.worker.reports import log
 
 # The key of the latest call in a concurrent branch. It is not set in the function's main branch.
 _previous_key: ContextVar[str] = ContextVar("tessera_previous_key", default="")
@@ -71,6 +72,7 @@ class Replay:
         self._lock = threading.Lock()
         self._occurrences: Counter[str] = Counter()
         self._first_callers: dict[str, tuple[object, Sequence[object]]] = {}
+        self._has_warned = False
         self._position = 0
         self._unresolved = 0  # calls that have not been looked up yet
         self._checks_changes = not rerun_changed
@@ -114,7 +116,9 @@ class Replay:
         is_main = branch is self.main_branch and not nested
         with self._lock:
             first_branch, first_opaque = self._first_callers.setdefault(key[:32], (branch, opaque))
-            if first_branch is not branch and not all(map(_is_same, opaque, first_opaque)):
+            if first_branch is branch:
+                self._warn_of_objects(name, opaque, first_opaque)
+            elif not all(map(_is_same, opaque, first_opaque)):
                 raise Failed(
                     f"two concurrent steps named {name!r} cannot be told apart, so a replay could swap "
                     "their results. Only plain-data arguments identify a step; closures, `self` and objects "
@@ -132,6 +136,20 @@ class Replay:
         if not is_main:
             _previous_key.set(key)
         return Call(key, name[:STEP_NAME_CHARS_MAX], position, branch)
+
+    def _warn_of_objects(self, name: str, opaque: Sequence[object], first: Sequence[object]) -> None:
+        """Warn once if two steps differ only in objects, so that nothing but their order identifies them."""
+        for one, other in zip(opaque, first, strict=False):
+            if not (self._has_warned or callable(one) or one is other):
+                self._has_warned = True
+                log.warning(
+                    "%s: the steps named %r differ only in a %s argument, which Tessera cannot compare. If a "
+                    "replay calls them in another order, they get each other's results. Pass a dataclass, a "
+                    "model or an id instead",
+                    self._task_id,
+                    name,
+                    type(one).__name__,
+                )
 
     def identify_wait(self, name: str, *inputs: str) -> Call:
         """Assign a key to a sleep, an approval or a wait for child tasks, and return it as a `Call`.

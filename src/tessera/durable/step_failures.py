@@ -18,6 +18,7 @@ from inspect import isfunction
 from typing import Any, Final
 
 from tessera import models
+from tessera.durable import validation_errors
 from tessera.durable.journal import Entry
 from tessera.durable.replay import Call
 
@@ -152,6 +153,7 @@ def describe_error(error: BaseException) -> dict[str, Any]:
         "args": list(error.args) if is_simple else None,
         "attributes": dict(attributes[:_ATTRIBUTES_MAX]),
         "members": [describe_error(member) for member in members],
+        "validation": validation_errors.describe(error),
     }
 
 
@@ -179,6 +181,7 @@ def rebuild_error(description: Mapping[str, Any]) -> BaseException:
                 if text_of(error) != text:  # it depends on attributes that were not recorded
                     with suppress(TypeError):  # the class is final
                         namespace = {"__module__": __name__, "__str__": lambda _: text}
+                        namespace |= validation_errors.members(description.get("validation"))
                         error = _create(type(cls.__name__, (cls,), namespace), description)
                 return error
     return Exception(text)

@@ -12,6 +12,8 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
+import msgspec
+
 from tessera import models
 from tessera.core.limits import SECOND_US
 from tessera.durable import values
@@ -175,6 +177,11 @@ class Step:
             finally:
                 running_step.reset(token)
                 self._measured = {"duration_seconds": (execution.elapsed_us() - start_us) / SECOND_US}
+                for index, fields in enumerate(
+                    list(step.usage.other_models.values())
+                ):  # a step has one model
+                    key, detail = f"{call.key}:cost:{execution.number}:{index}", {"run": execution.number}
+                    execution.deferred.append({"key": key, "name": "cost", "detail": detail, **fields})
         except (Exception, asyncio.CancelledError) as error:
             self._note_failure(error, step.usage.fields)
             raise
@@ -208,6 +215,7 @@ class Step:
         with execution.interrupting():
             try:
                 output, result, detail = _round_trip(value, values.return_hint(self._function))
+                _require_unicode(output)
             except values.InvalidValue as error:
                 self._note_failure(error, step.usage.fields)
                 if type(value).__module__ == "tessera.durable.handle":  # which imports this module
@@ -242,6 +250,14 @@ def _round_trip(value: Any, hint: Any) -> tuple[Any, Any, dict[str, Any]]:
             return *values.round_trip(value, shape_of(hint)), {}
     described = values.describe(value)
     return *values.round_trip(value, shape_of(values.resolve(described))), {"type": described}
+
+
+def _require_unicode(output: Any) -> None:
+    """Raise `InvalidValue` for a lone surrogate, which a model's truncated JSON can contain."""
+    try:
+        msgspec.json.encode(output)
+    except UnicodeEncodeError:
+        raise values.InvalidValue("contains a lone surrogate, which is not valid Unicode") from None
 
 
 async def _in_thread(function: Callable[[], Any]) -> Any:

@@ -13,14 +13,24 @@ from tessera.core.limits import MODEL_CHARS_MAX
 
 @dataclass
 class Usage:
-    """The model, tokens and cost of a step."""
+    """The tokens and cost of a step.
 
-    fields: dict[str, Any] = field(default_factory=dict)  # named as in `record_steps`
+    Attributes:
+        fields: The amounts of the model that was called last, named as in `record_steps`.
+        other_models: The same fields for each other model that the step called, by its name.
+    """
+
+    fields: dict[str, Any] = field(default_factory=dict)
+    other_models: dict[str, dict[str, Any]] = field(default_factory=dict)
 
     def add(
         self, usd: float | None, model: str | None, input_tokens: int | None, output_tokens: int | None
     ) -> None:
-        """Add one LLM call's tokens and cost. Only the last model's name is kept."""
+        """Add one LLM call's tokens and cost. If `model` is None, they count towards the last model."""
+        if model:
+            model = model[:MODEL_CHARS_MAX]
+            if (last := self.fields.get("model", model)) != model:
+                self.other_models[last], self.fields = self.fields, self.other_models.pop(model, {})
         amounts = (
             ("cost_usd", usd, float),
             ("input_tokens", input_tokens, int),
@@ -32,7 +42,7 @@ class Usage:
                     raise ValueError(f"{name} must be a finite number of at least 0, not {amount}")
                 self.fields[name] = self.fields.get(name, 0) + convert(amount)
         if model:
-            self.fields["model"] = model[:MODEL_CHARS_MAX]
+            self.fields["model"] = model
 
     def complete_from(self, response: object) -> None:
         """Fill in missing token counts and the model's name from an OpenAI or Anthropic API response."""
@@ -40,10 +50,24 @@ class Usage:
             return
         for name, alias in (("input_tokens", "prompt_tokens"), ("output_tokens", "completion_tokens")):
             count = _part(usage, name) or _part(usage, alias)
-            if type(count) is int and 0 <= count < 2**31:
-                self.fields.setdefault(name, count)
+            if _is_count(count):
+                self.fields.setdefault(
+                    name, count + (_uncounted_input(usage) if name == "input_tokens" else 0)
+                )
         if self.fields and isinstance(model := _part(response, "model"), str) and model:
             self.fields.setdefault("model", model[:MODEL_CHARS_MAX])
+
+
+def _uncounted_input(usage: object) -> int:
+    """Return the cached tokens that Anthropic leaves out of `input_tokens`. `prompt_tokens` includes them."""
+    if _part(usage, "prompt_tokens"):
+        return 0
+    counts = (_part(usage, name) for name in ("cache_read_input_tokens", "cache_creation_input_tokens"))
+    return sum(filter(_is_count, counts))
+
+
+def _is_count(value: object) -> bool:
+    return type(value) is int and 0 <= value < 2**31
 
 
 def _part(value: object, name: str) -> Any:
