@@ -68,6 +68,66 @@ def test_edits_do_not_repeat_finished_tasks(lists: Lists) -> None:
     assert lists.up("## Mobile\n- [ ] Ship\n") == {"new": 1}
 
 
+def bump(body: str, setting: str = "", box: str = " ") -> str:
+    return f"- [{box}] Bump {setting}\n  {body}\n"
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (bump("foo"), bump("bar") + bump("foo")),
+        (bump("foo"), bump("bar", "id=bar") + bump("foo", "id=foo", "x")),
+        (bump("foo"), bump("bar") + bump("foo\n  A note.")),
+        (bump(""), bump("bar") + bump("", box="x")),
+        (bump("", "id=u"), bump("", "id=bar") + bump("", "id=u")),
+        (bump("foo", "id=foo"), bump("bar", "id=bar")),
+        (bump("foo", "id=foo"), bump("bar", "id=bar") + "## Later\n" + bump("foo", "id=foo")),
+        (bump("foo") + "  - [ ] Test\n", bump("bar") + "  - [ ] Test\n" + bump("foo") + "  - [ ] Test\n"),
+    ],
+)
+def test_a_new_item_with_an_earlier_title_runs(lists: Lists, before: str, after: str) -> None:
+    count = lists.up(before)["new"]
+    lists.work()
+    assert lists.up(after)["new"] == lists.up(after)["queued"] == count
+    unfinished = [task for task in lists.store.tasks("q").tasks if task.state != "done"]
+    assert ["bar" in task.brief["do"] for task in unfinished] == [True] * count
+    lists.work()
+    assert lists.up(after).keys() == {"done"}
+
+
+def test_items_with_one_title_keep_their_tasks(lists: Lists) -> None:
+    lists.up(bump("foo") + bump("bar", "id=b"))
+    lists.work(1)
+    assert lists.up(bump("bar", "id=b") + bump("foo")) == {"queued": 1, "done": 1}
+    assert lists.up(bump("baz", "id=b")) == {"updated": 1}
+    assert lists.up(bump("baz", "id=renamed") + bump("reworded")) == {"updated": 1, "done": 1}
+    assert lists.up(bump("baz", "id=renamed alone=port:80") + bump("foo")) == {"replaced": 1, "done": 1}
+    assert lists.up(bump("foo") + bump("baz", "id=renamed alone=port:80")) == {"queued": 1, "done": 1}
+
+
+def test_removing_items_with_one_title_repeats_no_task(lists: Lists) -> None:
+    lists.up(bump("foo", "id=foo") + bump("by hand", box="x") + bump("bar", "id=bar"))
+    lists.work()
+    assert lists.up(bump("bar", "id=bar")) == {"done": 1}
+
+
+def test_an_id_is_recognized_in_the_task_of_an_earlier_release(lists: Lists) -> None:
+    (lists.directory / "plan.md").write_text(bump("", "id=foo"))
+    (task,) = tasks.of(reading.read(lists.directory / "plan.md"), "q")
+    task.request["brief"]["plan_item"].pop("key", None)
+    lists.store.enqueue(task.request)
+    assert lists.up(bump("", "id=bar") + bump("", "id=foo")) == {"new": 1, "queued": 1}
+
+
+def test_identical_items_are_matched_by_order(lists: Lists) -> None:
+    ticked, unticked = bump("", box="x"), bump("")
+    lists.up(ticked + unticked)
+    lists.work()
+    assert (lists.up(ticked + unticked), lists.warnings) == ({"done": 1}, [])
+    assert lists.up(ticked + unticked + ticked) == {"done": 1}
+    assert "cannot be told apart from line 5" in lists.warnings[0]
+
+
 def test_renumbering_keeps_tasks(lists: Lists) -> None:
     lists.up("- [ ] T001 Model\n- [ ] T002 View (depends on T001)\n")
     lists.work()

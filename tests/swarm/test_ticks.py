@@ -41,6 +41,16 @@ def test_a_batch_lands_with_a_checked_tick_in_each_commit(
     check.assert_only_passed_trees(project, since=start)
 
 
+def test_the_right_one_of_two_items_with_the_same_title_is_ticked(project: Project) -> None:
+    project.commit("PLAN.md", "- [ ] Bump\n  foo")
+    finish(project, project.path / "PLAN.md", "Bump")
+    project.commit("PLAN.md", "- [ ] Bump\n  bar\n- [ ] Bump\n  foo")
+
+    landings.land(project, tick=True)
+
+    assert project.git("show", "main:PLAN.md") == "- [ ] Bump\n  bar\n- [x] Bump\n  foo"
+
+
 def test_files_that_a_commit_cannot_update_are_ticked_in_place(project: Project, tmp_path: Path) -> None:
     project.commit("PLAN.md", PLAN)
     edited, outside = project.write("PLAN.md", f"- [ ] My own\n{PLAN}"), tmp_path / "outside.md"

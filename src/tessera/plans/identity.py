@@ -1,7 +1,8 @@
 """Derive a stable task id for each item of a plan.
 
 The id is a hash of the item's file, headings, parents and title. Checking the checkbox, moving the item to
-another line, or editing its body or dependencies does not change the id.
+another line, or editing its body or dependencies does not change the id. Items that share all of these
+are numbered, and `namesakes` tells them apart.
 
 Do not change how the hash is computed: existing items would get new ids, and finished work would run again.
 """
@@ -12,6 +13,7 @@ import hashlib
 import re
 import unicodedata
 from collections import Counter
+from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -38,6 +40,7 @@ class Source(Struct, frozen=True, omit_defaults=True):
     alone: tuple[str, ...] = ()
     format: str | None = None  # if the user chose it
     encoding: str | None = None
+    key: str = ""  # from `id=`
 
 
 def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
@@ -46,8 +49,12 @@ def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
     Finished items are included. Task ids depend on the plan's file name. Pass `known_file` to use that name
     instead of deriving it from the plan's path.
     """
+    return {item: source for item, _, source in named_sources(plan, known_file)}
+
+
+def named_sources(plan: Plan, known_file: str | None = None) -> Iterator[tuple[Item, str, Source]]:
+    """Yield each plan item, the hash that it shares with its namesakes, and its `Source`."""
     name_of, digest_of = cache(_name_of), cache(text_digest)
-    sources: dict[Item, Source] = {}
     seen: Counter[str] = Counter()
     paths: dict[Item | None, str] = {None: ""}
     for item in plan.items:
@@ -60,11 +67,13 @@ def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
         else:
             name = digest(file, section, paths[item])
         seen[name] += 1
-        item_id = ID_PREFIX + digest(name, str(seen[name]))
-        sources[item] = Source(
-            item_id, file, title, section, heading, tuple(item.alone), plan.given_format, plan.given_encoding
-        )
-    return sources
+        settings = tuple(item.alone), plan.given_format, plan.given_encoding, item.given_key
+        yield item, name, Source(id_of(name, seen[name]), file, title, section, heading, *settings)
+
+
+def id_of(name: str, number: int) -> str:
+    """Return the task id for one of the items that share the hash `name`. They are numbered from 1."""
+    return ID_PREFIX + digest(name, str(number))
 
 
 def source_in(brief: object) -> Source | None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from functools import cache
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
-from tessera.plans import identity, legacy_ids
+from tessera.plans import identity, legacy_ids, namesakes
 from tessera.plans.identity import Source
 from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskView
@@ -50,34 +51,45 @@ class StoredTasks:
         return True
 
 
-def match(plan: Plan, stored: StoredTasks) -> dict[Item, str]:
-    """Map each unfinished item of `plan` to the id of its existing task, if it has one.
+def match(plan: Plan, stored: StoredTasks) -> tuple[dict[Item, str], dict[Item, Source]]:
+    """Return the id of each unfinished item's existing task, if it has one, and every item's `Source`.
 
     An item that was moved within the plan file, or to another file, is matched by its title. A warning about
     the move is added to `plan`.
     """
-    sources = identity.sources_of(plan)
     unclaimed = {  # a replacement overwrites its predecessor
         source.id: (source, task.task_id)
         for task in stored.from_plans
         if (source := identity.source_in(task.brief))
     }
     recorded = {task.task_id for task in stored.from_plans if identity.SOURCE in task.brief}
+
+    def brief_of(source_id: str) -> dict[str, Any] | None:
+        task = stored.latest(unclaimed[source_id][1]) if source_id in unclaimed else None
+        return task.brief if task else None
+
+    @cache
+    def is_taken(source_id: str) -> bool:
+        return source_id not in recorded and stored.is_taken(source_id)
+
+    sources = namesakes.renumbered(plan, identity.named_sources(plan), brief_of, is_taken)
     found: dict[Item, str] = {}
     for item, source in sources.items():
         if source.id in unclaimed:
             found[item] = unclaimed.pop(source.id)[1]
-        elif item.is_open and source.id not in recorded and stored.is_taken(source.id):
+        elif item.is_open and is_taken(source.id):
             found[item] = source.id
     missing = {item: source for item, source in sources.items() if item.is_open and item not in found}
     # In a tracker's export, another key is another issue, even if it has the same title.
     movable = {item: source for item, source in missing.items() if not (plan.is_excerpt and item.key)}
-    found |= _moved(plan, movable, list(unclaimed.values()))
+    found |= _moved(plan, movable, list(unclaimed.values()), stored)
     found |= _legacy(plan, [item for item in missing if item not in found], stored)
-    return {item: task_id for item, task_id in found.items() if item.is_open}
+    return {item: task_id for item, task_id in found.items() if item.is_open}, sources
 
 
-def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source, str]]) -> dict[Item, str]:
+def _moved(
+    plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source, str]], stored: StoredTasks
+) -> dict[Item, str]:
     """Find the task ids of plan items that were moved to another heading, parent or file.
 
     Moving an item changes its computed id. So the items whose id matched no task (`missing`) are paired by
@@ -93,6 +105,7 @@ def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source
         candidates[source.file, source.title, source.section].append(task_id)
         if source.heading in headings:  # otherwise, one section has replaced another
             candidates[source.file, source.title, ""].append(task_id)
+    traits_of = cache(lambda task_id: namesakes.Traits.of_brief(stored.by_id[task_id].brief))
     found: dict[str, Item] = {}
     for is_same_section in (True, False):
         matched = set(found.values())
@@ -101,7 +114,11 @@ def _moved(plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source
             while ids and ids[-1] in found:
                 ids.pop()
             if ids and item not in matched:
-                found[ids.pop()] = item
+                own = namesakes.Traits.of_item(item, source)
+                for task_id in reversed(ids):
+                    if task_id not in found and not own.excludes(traits_of(task_id)):
+                        found[task_id] = item
+                        break
     for task_id, item in found.items():
         text = f"{item.label} seems to have moved, and is still the task {task_id}. Reword it for a new task"
         plan.remarks.append(Remark(item.place, text, is_warning=True))

@@ -40,6 +40,7 @@ class Item:
     effect_class: str | None = None
     box: int | None = None  # the column of the character inside its `[ ]`, if it has a checkbox
     record: Mapping[str, object] = field(default_factory=dict)  # its row or object in an export
+    given_key: str = ""  # `key` if it comes from `id=`; other keys change when a plan is renumbered
 
     @property
     def is_open(self) -> bool:

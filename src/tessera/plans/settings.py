@@ -32,7 +32,7 @@ def take(item: Item) -> list[Remark]:
         elif name == "after":
             item.after += filter(None, value.split(","))
         elif name == "id":
-            item.key = value
+            item.key = item.given_key = value
         else:
             item.effect_class = item.effect_class or value
     if item.skipped:

@@ -90,7 +90,7 @@ class _Changes:
         self._replaced: dict[str, PlannedTask] = {}
         self._fingerprints: dict[str, int] = {}
         self.counts = Counts()
-        matched = matching.match(planned[0].plan, stored) if planned else {}
+        matched, self._sources = matching.match(planned[0].plan, stored) if planned else ({}, {})
         for task in planned:
             self._add(task, None if task.is_join else matched.get(task.item))
         listed = {*matched.values()}
@@ -123,6 +123,7 @@ class _Changes:
             self._new[task.task_id] = task
             self._fingerprints[task.task_id] = self._fingerprint(after)
         else:
+            task.task_id = request["brief"][identity.SOURCE]["id"] = self._sources[task.item].id
             status = self.counts.statuses[task.item] = self._status(task, stored_id, after)
             if status is Status.REPLACED:
                 task.task_id = identity.ID_PREFIX + identity.digest(planned_id, str(stored_id))

@@ -67,7 +67,7 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
 def _request(item: Item, source: identity.Source) -> dict[str, Any]:
     request: dict[str, Any] = {
         "title": _shortened(item.title, TITLE_CHARS) or None,
-        "brief": {"do": _text(item, source.file), identity.SOURCE: msgspec.to_builtins(source)},
+        "brief": {"do": instructions(item, source.file), identity.SOURCE: msgspec.to_builtins(source)},
         "priority": max(-PRIORITY_MAX, min(item.priority, PRIORITY_MAX - 1)),
     }
     if item.alone:
@@ -87,7 +87,7 @@ def _join_request(after: list[PlannedTask]) -> dict[str, Any]:
     }
 
 
-def _text(item: Item, file: str) -> str:
+def instructions(item: Item, file: str) -> str:
     """Return the agent's instructions for one item of a plan file.
 
     They consist of the item's title and body, its file and headings, and the text of its parent items.

@@ -12,9 +12,10 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.text_decoding import decoded, encoded_like
-from tessera.plans import identity, reading
+from tessera.plans import identity, namesakes, reading
 from tessera.plans.identity import Source
 from tessera.plans.model import Item, Plan
+from tessera.plans.namesakes import BriefOf
 
 _LINE_END: Final = re.compile(r"\r\n?|\n")
 _BOX: Final = re.compile(r"\[[ -~]\]")
@@ -22,11 +23,12 @@ _BOX: Final = re.compile(r"\[[ -~]\]")
 IsTask = Callable[[str], bool]  # returns True if the store has a task with this id
 
 
-def ticked(content: bytes, source: Source, is_task: IsTask) -> bytes:
+def ticked(content: bytes, source: Source, is_task: IsTask, brief_of: BriefOf = lambda _: None) -> bytes:
     """Check off one item in a plan file, and return the file's new content.
 
-    `source` identifies the item. A parent's checkbox is ticked too, once all of its nested items are
-    finished. An item that has no checkbox, or is already marked, is left unchanged.
+    `source` identifies the item, and `brief_of` tells it apart from items with the same title. A parent's
+    checkbox is ticked too, once all of its nested items are finished. An item that has no checkbox, or is
+    already marked, is left unchanged.
 
     Raises `InvalidRequest` if the plan cannot be parsed or no longer contains the item.
     """
@@ -38,13 +40,13 @@ def ticked(content: bytes, source: Source, is_task: IsTask) -> bytes:
     plan = reading.parse(text, source.file, source.format)
     text, encode = _exact_text(content, source)
     starts = [0, *(end.end() for end in _LINE_END.finditer(text))]
-    for item in _finished_with(plan, _find(plan, source, is_task)):
+    for item in _finished_with(plan, _find(plan, source, is_task, brief_of)):
         if item.box is not None and _BOX.match(text, (at := starts[item.place.line - 1] + item.box) - 1):
             text = f"{text[:at]}x{text[at + 1 :]}"
     return encode(text)
 
 
-def tick_file(path: Path, source: Source, is_task: IsTask) -> None:
+def tick_file(path: Path, source: Source, is_task: IsTask, brief_of: BriefOf = lambda _: None) -> None:
     """Check the checkbox of the item identified by `source`, editing the plan file in place.
 
     Only single bytes are overwritten. A crash therefore cannot truncate the file, and its owner and hard
@@ -56,7 +58,7 @@ def tick_file(path: Path, source: Source, is_task: IsTask) -> None:
     if not path.is_file():
         raise InvalidRequest(f"{source.file} no longer exists")
     before = _content(path)
-    after = ticked(before, source, is_task)
+    after = ticked(before, source, is_task, brief_of)
     changes = [at for at, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
     if changes:
         with path.open("r+b", buffering=0) as file:
@@ -90,17 +92,14 @@ def _content(path: Path) -> bytes:
         return file.read(reading.BYTES_MAX + 1)
 
 
-def _find(plan: Plan, source: Source, is_task: IsTask) -> Item:
+def _find(plan: Plan, source: Source, is_task: IsTask, brief_of: BriefOf) -> Item:
     """Return the item of `plan` that `source` refers to, or raise `InvalidRequest`.
 
     Match by id. If that fails, the item may have moved, which changes its id. Then accept an item with the
     same title, provided that its new id does not belong to another task. Exactly one item must match.
     """
-    same_title = {
-        item: other
-        for item, other in identity.sources_of(plan, source.file).items()
-        if other.title == source.title
-    }
+    named = (each for each in identity.named_sources(plan, source.file) if each[2].title == source.title)
+    same_title = namesakes.renumbered(plan, named, brief_of)
     found = [item for item, other in same_title.items() if other.id == source.id]
     found = found or [item for item, other in same_title.items() if not is_task(other.id)]
     if len(found) != 1:

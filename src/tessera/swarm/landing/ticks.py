@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from weakref import WeakSet
 
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
@@ -91,7 +91,7 @@ class Ticks:
         try:
             file = self._file(source)
             if self._entry(landed, file) is None or self._is_being_edited(file):
-                ticking.tick_file(file, source, partial(_is_task, candidate))
+                ticking.tick_file(file, source, partial(_is_task, candidate), partial(_brief_of, candidate))
         except (InvalidRequest, GitError, OSError) as error:
             self._warn(candidate, error)
 
@@ -111,7 +111,9 @@ class Ticks:
         mode, blob, name = entry
         content = self._git.run("cat-file", "blob", blob)
         try:
-            ticked = ticking.ticked(content, source, partial(_is_task, candidate))
+            ticked = ticking.ticked(
+                content, source, partial(_is_task, candidate), partial(_brief_of, candidate)
+            )
         except InvalidRequest as error:
             self._warn(candidate, error)
             return None
@@ -170,3 +172,13 @@ def _is_task(candidate: Candidate, task_id: str) -> bool:
         # A checkbox whose id is unknown may be mistaken for the merged task's, so True is the safe guess.
         return not isinstance(error, NotFound)
     return True
+
+
+def _brief_of(candidate: Candidate, source_id: str) -> Any:
+    """Return the brief of the task for the plan item `source_id`, or None if it cannot be read."""
+    if (source := source_in(candidate.task.brief)) and source.id == source_id:
+        return candidate.task.brief
+    try:
+        return candidate.context.store.task(source_id, follow=True).brief
+    except TesseraError:
+        return None
