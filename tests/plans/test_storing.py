@@ -159,6 +159,33 @@ def test_edits_reach_tasks_that_have_not_started(lists: Lists) -> None:
     assert len(task_status.of_queue(lists.store, "q")) == 5  # without the versions that were replaced
 
 
+@pytest.mark.parametrize(
+    ("inherited", "then", "is_updated"),
+    [
+        ({"answer": None}, "", True),
+        ({"answer": None}, "release", True),
+        ({"answer": None}, "work", False),
+        ({"answer": "Done."}, "", False),
+    ],
+)
+def test_edits_reach_a_retry_until_it_starts(
+    lists: Lists, inherited: Any, then: str, is_updated: bool
+) -> None:
+    store = lists.store
+    lists.up("- [ ] A\n  Old.\n")
+    lease = store.claim("q", worker="w")
+    store.heartbeat(lease.task_id, lease.fencing_token, checkpoint=inherited)
+    store.cancel(lease.task_id, "Wrong instructions")
+    successor = store.requeue_tasks([lease.task_id]).requeued[lease.task_id]
+    if then:
+        token = store.claim("q", worker="w").fencing_token
+        if then == "work":
+            store.heartbeat(successor, token, checkpoint={"session": "its own"})
+        store.release(successor, token)
+    assert lists.up("- [ ] A\n  New.\n") == {"updated" if is_updated else "queued": 1}
+    assert ("New." in store.task(successor).brief["do"]) == is_updated == (not lists.warnings)
+
+
 def test_removing_a_failed_dependency_frees_a_parked_task(lists: Lists) -> None:
     lists.up("- [ ] A id=a\n- [ ] B after=a\n")
     lists.work(1, ok=False)

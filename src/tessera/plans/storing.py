@@ -20,6 +20,7 @@ from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
 from tessera.queue.models import TaskView
 
 _UNSTARTED: Final = ("ready", "waiting")
+_FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a swarm's agent saves
 
 
 class Status(StrEnum):
@@ -184,12 +185,21 @@ class _Changes:
         """Return True if the task is running or finished, or has child tasks or a checkpoint.
 
         A task that was claimed and then released untouched does not count. This happens when a worker finds
-        that the task's dependencies are not merged yet.
+        that the task's dependencies are not merged yet. Nor does a checkpoint that a retry has inherited,
+        unless it holds an agent's final result, in which case no agent would read the new text.
         """
         if task.state not in _UNSTARTED or task.children:
             return True
-        was_claimed = task.attempts or task.requeued_from
-        return bool(was_claimed) and self._store.handover(task.task_id).checkpoint is not None
+        if not (task.attempts or task.requeued_from):
+            return False
+        checkpoint = self._store.handover(task.task_id).checkpoint
+        if checkpoint is None:
+            return False
+        if task.requeued_from is None:
+            return True
+        if isinstance(checkpoint, dict) and any(checkpoint.get(name) is not None for name in _FINAL_RESULT):
+            return True
+        return bool(task.attempts) and checkpoint != self._store.handover(task.requeued_from).checkpoint
 
     def _fingerprint(self, task_ids: Iterable[str]) -> int:
         """Hash a task's dependencies, `task_ids`, to detect whether they have changed.
