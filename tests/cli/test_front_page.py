@@ -100,6 +100,12 @@ def test_retry_takes_tasks_or_a_queue(cli: Cli, failed: Tessera, words: str, exp
     assert (set(result["requeued"]), result["passed_over"]) == (expected, {})
 
 
+def test_retry_prints_the_new_ids(cli: Cli, failed: Tessera) -> None:
+    """The user needs the new id to follow or cancel the task."""
+    output = cli("retry", "manual").stdout
+    assert f"manual is now {failed.task('manual', follow=True).task_id}\n" in output
+
+
 def test_retry_prefers_a_task_to_a_queue_of_the_same_name(cli: Cli, failed: Tessera) -> None:
     """An exact id always wins, even if that task cannot be requeued."""
     failed.enqueue(queue="q", kind="k", brief={}, task_id="code")

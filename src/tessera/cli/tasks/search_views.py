@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sized
+from typing import Final
 
 from tessera import models
 from tessera.cli.common import text_layout
@@ -11,6 +12,8 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS
 from tessera.core.safe_text import shortened, visible
 from tessera.triage.causes import error_summary
+
+NEW_IDS_MAX: Final = 10
 
 
 @view
@@ -65,8 +68,11 @@ def failures(answer: models.FailureGroups) -> Renderable:
 
 @view
 def requeued(answer: models.Requeued) -> Renderable:
-    """Render the number of requeued tasks and the undo command."""
-    return _changed(answer, f"{len(answer.requeued)} requeued.", answer.requeued)
+    """Render the number of requeued tasks, their new ids if there are few, and the undo command."""
+    lines = [f"{len(answer.requeued)} requeued."]
+    if len(answer.requeued) <= NEW_IDS_MAX:
+        lines += (f"  {old} is now {new}" for old, new in answer.requeued.items())
+    return _changed(answer, "\n".join(lines), answer.requeued)
 
 
 @view
