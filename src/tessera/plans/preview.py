@@ -78,7 +78,8 @@ def summary(
         if totals[status] or status in (Status.NEW, Status.DONE)
     ]
     line = f"tasks from {file} ({plan.format}): {', '.join(numbers)}, {skipped.total():,} skipped"
-    unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) is not Status.DONE]
+    ended = (Status.DONE, Status.FAILED, Status.CANCELLED)
+    unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in ended]
     if (free := sum("depends_on" not in task.request for task in unfinished)) > 1:
         line += f"; {free:,} may run at the same time"
         line += " (--sequential runs them in order)" if advise else ""

@@ -12,6 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
+from tessera.cli.tasks import landing_hints
 from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options
 from tessera.core.errors import NotFound
@@ -216,9 +217,11 @@ def _change(
     else:
         result = _apply(action, apply, _take_prefixes(store, result.passed_over), result)
         _report(emit, result)
-        if action == "requeue":
-            for task_id in list(result.passed_over)[:SAMPLE]:
+        for task_id in list(result.passed_over)[:SAMPLE]:
+            if action == "requeue":
                 hint_at_children(store, task_id)
+            if action in ("requeue", "cancel") and (step := landing_hints.next_step(store, task_id, action)):
+                options.hint(step)
         if result.passed_over and click.get_current_context().info_name == "retry":
             if may_be_queue and is_unknown(store, task_ids[0]):
                 raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")

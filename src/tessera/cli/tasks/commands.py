@@ -11,8 +11,8 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
-from tessera.cli.tasks import bulk, logs, search
-from tessera.core.errors import TesseraError
+from tessera.cli.tasks import bulk, landing_hints, logs, search
+from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.states import ENDED_STATES
 
@@ -311,7 +311,12 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
     """
     if (reason is None) == (reason_option is None):
         raise click.UsageError('give one reason, as in: tessera cancel TASK "no longer needed"')
-    emit(store.cancel(task_id, reason or reason_option or ""))
+    try:
+        emit(store.cancel(task_id, reason or reason_option or ""))
+    except InvalidState as error:
+        if advice := landing_hints.next_step(store, task_id, "cancel"):
+            raise InvalidState(f"{error.detail}. {advice}", **error.extra) from None
+        raise
 
 
 @click.command()

@@ -9,13 +9,14 @@ from pathlib import Path
 import click
 
 from tessera.cli.common import options
-from tessera.core.errors import InvalidRequest, NotFound, TesseraError
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.safe_text import visible
 from tessera.library import Tessera
 from tessera.plans import preview, reading, storing, tasks
+from tessera.plans.model import Remark
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.supervisor import default_store
+from tessera.swarm.supervisor import default_store, task_status
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 
 
@@ -56,6 +57,7 @@ class PlanFile:
         try:
             with suppress(NotFound), options.opened(url, key, makes=False, retries=1) as store:
                 counts = storing.compare(store, self.tasks, self._queue)
+                self._count_unlanded(store, counts, advice)
         except TesseraError as error:
             click.echo(f"warning: all tasks are shown as new, because the store is unavailable: {error}")
         lines = [preview.tree(self._plan, self.tasks, counts), *(_unlisted(counts, advice) if counts else ())]
@@ -65,9 +67,28 @@ class PlanFile:
     def store(self, store: Tessera, advice: Advice, say: Callable[[str], object]) -> None:
         """Store the tasks, and report how many are new."""
         counts = storing.store(store, self.tasks, self._queue)
+        self._count_unlanded(store, counts, advice)
         say(preview.summary(str(self._path), self._plan, self.tasks, counts))
         for line in (*preview.warnings(self._plan), *_unlisted(counts, advice)):
             say(line)
+
+    def _count_unlanded(self, store: Tessera, counts: storing.Counts, advice: Advice) -> None:
+        """Report a finished task as failed if its work could not land, as the closing summary does."""
+        done = {
+            task.task_id: task.item
+            for task in self.tasks
+            if not task.is_join and counts.statuses[task.item] is storing.Status.DONE
+        }
+        with suppress(Forbidden, NotFound, ScopeDenied):  # the landing queue is missing or unreadable
+            for task in task_status.of_queue(store, self._queue) if done else ():
+                if task.status is task_status.Status.FAILED and (item := done.get(task.task_ids[0])):
+                    counts.statuses[item] = storing.Status.FAILED
+                    text = (
+                        "was rejected. To redo it, reword its title"
+                        if task.last.state == "done"
+                        else f"did not land. To try again: {advice.command('retry', task.last.task_id)}"
+                    )
+                    self._plan.remarks.append(Remark(item.place, f"{item.label} {text}", is_warning=True))
 
 
 def surroundings(url: str) -> tuple[config.Swarm | None, str]:

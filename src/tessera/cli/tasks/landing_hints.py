@@ -1,0 +1,41 @@
+"""Name the command that works when a swarm's task is done, but its branch has not landed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tessera.core.errors import TesseraError
+from tessera.user_tasks.names import LANDING_KIND
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+
+def next_step(store: Tessera, task_id: str, action: str) -> str | None:
+    """Return advice for a done task that `action`, "cancel" or "requeue", has skipped.
+
+    Return None if the task has no unlanded work, or cannot be read.
+    """
+    from tessera.swarm.dependencies.resolution import State, resolve
+
+    try:
+        task = store.task(task_id, follow=True)
+        if task.state != "done":
+            return None
+        is_landing = task.kind == LANDING_KIND and isinstance(task.brief, dict)
+        work = resolve(store, str(task.brief.get("task")) if is_landing else task_id)
+    except TesseraError:  # the command reports its own result
+        return None
+    if work is None or work.deciding is None or work.state in (State.LANDED, State.DONE):
+        return None
+    if work.state is not State.FAILED:
+        cancel = f'tessera cancel {work.deciding.task_id} "not needed"'
+        return f"The work of {task_id} has not landed yet. To withdraw it: {cancel}"
+    if work.retry_id is None:
+        return (
+            f"The work of {task_id} was rejected, and will not land. To redo it, reword its title in the "
+            "plan and run `tessera up FILE`, or enqueue a new task"
+        )
+    if action == "cancel":
+        return f"The work of {task_id} will not land unless you retry it"
+    return f"The work of {task_id} did not land. To try again: tessera retry {work.retry_id}"
