@@ -84,15 +84,12 @@ def resolve(store: Tessera, task_id: str) -> Dependency | None:
     return Dependency(task_id, State.LANDED, task, landing)
 
 
-def merge_commit_of(store: Tessera, dependency: Dependency) -> str | None:
-    """Return the commit on the target branch in which a dependency's pull request was merged.
-
-    Return None if the dependency was not merged through a pull request.
-    """
+def landing_of(store: Tessera, dependency: Dependency) -> outcomes.Landed | None:
+    """Return where a dependency has landed. Return None if it has not, or if that record has expired."""
     if dependency.state is not State.LANDED or dependency.landing is None:
         return None
     outcome = outcomes.parse(stored_output(store, dependency.landing.task_id))
-    return outcome.landed if isinstance(outcome, outcomes.Landed) and outcome.pull_request else None
+    return outcome if isinstance(outcome, outcomes.Landed) else None
 
 
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:

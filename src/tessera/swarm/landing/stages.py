@@ -8,6 +8,7 @@ from typing import Final
 
 from tessera.swarm import config
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.dependencies import dropped
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
@@ -53,7 +54,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
 
     - The agent started from another branch.
     - The target branch's history was rewritten.
-    - The agent built on another task's work, and that work's merge was cancelled.
+    - The agent built on another task's work, and that work's merge was cancelled or later dropped.
 
     Call this before every merge attempt, because these things can change while a branch waits. Return None if
     the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
@@ -65,6 +66,8 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
         reasons.append(f"It started from commits that would land with it:\n{foreign}")
     if cancelled := _cancelled_work(git, candidate, base):
         reasons.append(f"It includes work whose landing was cancelled: {', '.join(cancelled)}")
+    if removed := dropped.included_in(candidate.context.store, repository, candidate.task, work, base):
+        reasons.append(f"It includes work that is no longer in {target}: {', '.join(removed)}")
     if repository.clone.is_sandboxed and (files := _changed_settings(repository, base, work.commit)):
         reasons.append(f"It changes files that decide what the sandbox allows: {', '.join(files)}")
     if not reasons:

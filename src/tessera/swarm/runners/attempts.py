@@ -79,11 +79,8 @@ class Attempts:
         """
         lease, repository = context.lease, self.repository
         named = Path(author.worktree.path).name if author else ""
-        try:
-            base = repository.starting_point()
-        except GitError as error:
-            raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
-        works = earlier_work.needed_by(context, repository, base)
+        base = earlier_work.starting_point(repository)
+        works, notes = earlier_work.needed_by(context, repository, base)
         last = _task_of_last_attempt(context, previous)
         try:
             for task_id in {last.task_id, lease.task_id}:
@@ -133,7 +130,7 @@ class Attempts:
         if last.failures and last.last_error:
             situation.append(task_prompt.quoted("The last attempt failed with:", last.last_error))
         saved.save(context)
-        return saved, worktree, situation
+        return saved, worktree, [*situation, *notes]
 
     def prepare(self, context: Context, saved: Checkpoint, worktree: Worktree, is_resumed: bool) -> list[str]:
         """Run the workspace's setup in `worktree`, and return notes for the agent's prompt.

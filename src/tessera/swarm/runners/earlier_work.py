@@ -11,12 +11,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.core.safe_text import visible
-from tessera.library import Tessera
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.dependencies import resolution
 from tessera.swarm.git import provenance
+from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.landing.outcomes import Landed
 from tessera.swarm.runners.task_prompt import bullets
 from tessera.swarm.runners.work import Work, output_of, split_brief, work_in
 from tessera.worker import Context
@@ -33,45 +34,65 @@ class Merged:
     includes: list[str] = field(default_factory=list)
 
 
-def needed_by(context: Context, repository: Repository, base: str) -> list[Work]:
-    """Fetch and return the branches of other tasks that this task builds on.
+def starting_point(repository: Repository) -> str:
+    """Fetch, and return the commit from which a new task starts. Raise `Blocked` if the fetch fails."""
+    try:
+        return repository.starting_point()
+    except GitError as error:
+        raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
 
-    Branches that are already merged into `base` are omitted. Raise `Blocked` if a branch's commit cannot be
+
+def needed_by(context: Context, repository: Repository, base: str) -> tuple[list[Work], list[str]]:
+    """Fetch the branches of other tasks that this task builds on. Return them, and notes for the prompt.
+
+    A branch is omitted if `base` already contains it, if it was dropped from the target branch after it
+    landed, or if its pull request will never be merged. Raise `Blocked` if a branch's commit cannot be
     fetched.
     """
-    lease = context.lease
-    tasks = (*resolution.results(context.store, lease), *lease.children)
-    works = [
-        work_in(output_of(context.store, task))
-        for task in tasks
-        if not _is_settled(context.store, repository, task.task_id, base)
-    ]
-    returned = split_brief(lease.brief)[1]
-    works.append(returned)
-    if returned and (record := returned.pull_request) and record.head and record.head != returned.commit:
-        works.append(Work(record.branch, record.head, returned.base))  # people may have pushed to it
-    needed = [
-        work
-        for work in works
-        if work and not provenance.landed_as(repository.clone.git, work.commit, base, *work.bases)
-    ]
+    store, lease, git = context.store, context.lease, repository.clone.git
+
+    def is_absent(work: Work) -> bool:
+        return not provenance.landed_as(git, work.commit, base, *work.bases)
+
+    needed, notes = [], []
+    for task in (*resolution.results(store, lease), *lease.children):
+        if (work := work_in(output_of(store, task))) is None or not is_absent(work):
+            continue
+        dependency = resolution.resolve(store, task.task_id)
+        if dependency and dependency.state is resolution.State.FAILED and repository.uses_pull_requests:
+            continue
+        landed = resolution.landing_of(store, dependency) if dependency else None
+        if landed and git.is_ancestor(landed.landed, base):
+            continue
+        if landed and _was_dropped(repository, work, landed):
+            notes.append(
+                f"The work of {task.task_id} landed, but {repository.target} has been rewritten since."
+                " Do not restore any of that work that your worktree lacks."
+            )
+        else:
+            needed.append(work)
+    if returned := split_brief(lease.brief)[1]:
+        own: list[Work] = [returned]
+        if (record := returned.pull_request) and record.head and record.head != returned.commit:
+            own.append(Work(record.branch, record.head, returned.base))  # people may have pushed to it
+        needed += filter(is_absent, own)
     for work in needed:
         if not repository.obtain(work.commit):
             raise Blocked(Kind.REMOTE, missing(repository, work))
-    return needed
+    return needed, notes
 
 
-def _is_settled(store: Tessera, repository: Repository, task_id: str, base: str) -> bool:
-    """Return True if dependent tasks do not need the branch of the task `task_id`.
+def _was_dropped(repository: Repository, work: Work, landed: Landed) -> bool:
+    """Return True if `work` has landed in this repository's target branch, which no longer contains it.
 
-    That is the case if commit `base` already contains the task's merged pull request, or if the pull request
-    will never be merged.
+    The branch is read again, because the work may have landed just after the task chose its base.
     """
-    dependency = resolution.resolve(store, task_id) if repository.uses_pull_requests else None
-    if dependency is None or dependency.state is resolution.State.FAILED:
-        return dependency is not None
-    commit = resolution.merge_commit_of(store, dependency)
-    return commit is not None and repository.clone.git.is_ancestor(commit, base)
+    # Without a remote, a commit that this clone lacks has landed in another clone.
+    is_visible = repository.remote is not None if landed.pushed_to else repository.obtain(work.commit)
+    if landed.into != repository.target or not is_visible:
+        return False
+    tip = starting_point(repository) if landed.pushed_to else repository.local_target()
+    return not repository.clone.git.is_ancestor(landed.landed, tip)
 
 
 def missing(repository: Repository, work: Work) -> str:

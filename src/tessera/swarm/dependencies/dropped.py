@@ -1,0 +1,81 @@
+"""Recognize a dependency whose work has landed, but was then dropped from the target branch.
+
+After a reset or a force-push, the target's history cannot tell such work from work that has yet to land, so
+a dependent task would bring it back. The outcome of the dependency's landing tells the two apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.library import Tessera
+from tessera.queue.models import TaskView
+from tessera.queue.removed_tasks import REMOVED
+from tessera.swarm.dependencies import resolution
+from tessera.swarm.dependencies.resolution import Dependency, State
+from tessera.swarm.git import provenance
+from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.command import Git
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.landing.outcomes import Landed
+from tessera.swarm.runners.work import Work, stored_output, work_in
+
+
+def included_in(store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str) -> list[str]:
+    """Return the dropped branches that would return to the target's `tip` with the `work` of `task`.
+
+    A branch is omitted if `tip` still has its version of each file, as after a reworded commit.
+    """
+    git = repository.clone.git
+    absent = {commit for commit in work.includes if not provenance.landed_as(git, commit, tip, *work.bases)}
+    branches = []
+    for dependency, parts in _sources(store, task, work) if absent else ():
+        landed = resolution.landing_of(store, dependency)
+        if _is_gone(repository, landed, tip) if landed else _has_expired(store, dependency):
+            branches += [part.branch for part in parts if part.commit in absent and _differs(git, part, tip)]
+    return sorted(set(branches))
+
+
+def _sources(store: Tessera, task: TaskView, work: Work) -> Iterator[tuple[Dependency, list[Work]]]:
+    """Yield each direct or indirect dependency or subtask of `task`, with its branches in `work`."""
+    todo, seen = landing_tasks.lineage_of(store, task), set[str]()
+    while todo:
+        dependent = todo.pop()
+        for task_id in {*dependent.depends_on, *dependent.children} - seen:
+            seen.add(task_id)
+            with suppress(Forbidden, NotFound, ScopeDenied):
+                if (dependency := resolution.resolve(store, task_id)) and dependency.task:
+                    rounds = landing_tasks.lineage_of(store, dependency.task)
+                    works = (work_in(stored_output(store, each.task_id)) for each in rounds)
+                    parts = [part for part in works if part and part.commit in work.includes]
+                    if parts or resolution.is_join(dependency):
+                        todo += rounds
+                        yield dependency, parts
+
+
+def _is_gone(repository: Repository, landed: Landed, tip: str) -> bool:
+    """Return True if a landed commit is neither in `tip` nor in another branch in which it landed."""
+    is_elsewhere = landed.into != repository.target and repository.checkout.git.is_ancestor(
+        landed.landed, HEADS + landed.into
+    )
+    return not is_elsewhere and not repository.clone.git.is_ancestor(landed.landed, tip)
+
+
+def _has_expired(store: Tessera, dependency: Dependency) -> bool:
+    """Return True if retention has removed a dependency's landing or its outcome, so it may have landed."""
+    if dependency.state is not State.DONE or dependency.task is None:
+        return dependency.state is State.LANDED
+    try:
+        store.task(landing_tasks.landing_id(dependency.task.task_id))
+    except (Forbidden, NotFound, ScopeDenied) as error:
+        return REMOVED in error.detail
+    return False
+
+
+def _differs(git: Git, work: Work, tip: str) -> bool:
+    """Return True if a file that `work` changed has other content in `tip`."""
+    changed = git.changed_files(work.base or tip, work.commit)
+    return not set(changed).isdisjoint(git.changed_files(tip, work.commit))
