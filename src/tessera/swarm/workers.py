@@ -74,7 +74,8 @@ def agent_worker(
     agents, runtime = spec.agents, real_runtime()
     assert agents is not None
     repository = Repository(Path(spec.repository), spec.landing, say, spec.forge)
-    repository.checkout.commit_of(repository.target)
+    if not spec.is_supervised:
+        repository.checkout.commit_of(repository.target)
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
     for queue in spec.queues if spec.lands else ():
         landing_tasks.define_queue_for(store, queue)

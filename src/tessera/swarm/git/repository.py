@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.config import Forge, Landing, forge_of, uses_pull_requests
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.config import FILE, Forge, Landing, forge_of, uses_pull_requests
 from tessera.swarm.forges import tokens
 from tessera.swarm.git import legacy_worktrees
 from tessera.swarm.git.branches import Branches
@@ -88,8 +89,18 @@ class Repository:
         return True
 
     def local_target(self) -> str:
-        """Return the commit of the target branch in the user's repository, and copy it to the clone."""
-        commit = self.checkout.commit_of(self.target)
+        """Return the commit of the target branch in the user's repository, and copy it to the clone.
+
+        Raise `Blocked` if the branch has been renamed or deleted.
+        """
+        try:
+            commit = self.checkout.commit_of(self.target)
+        except InvalidRequest:
+            raise Blocked(
+                Kind.SETUP,
+                f"the target branch {self.target} no longer exists in {self.root}. Restore it, or restart"
+                f" with another branch as `into` under [landing] in {FILE}",
+            ) from None
         self.clone.import_commit(commit)
         return commit
 

@@ -167,7 +167,7 @@ class RemoteDestination(Destination):
         """
         try:
             warning = self._fast_forward(tip)
-        except (GitError, GitKilled) as error:  # the work has landed nevertheless
+        except (Blocked, GitError, GitKilled) as error:  # the work has landed nevertheless
             warning = str(error)
         if warning is not None and warning != self._last_warning:
             self._say(f"your {self._repository.target} was not updated: {warning}")

@@ -64,7 +64,8 @@ def create_worker(
     is required if `spec` uses pull requests.
     """
     repository, runtime = Repository(Path(spec.repository), spec.landing, say, spec.forge), real_runtime()
-    repository.create_target()
+    if not spec.is_supervised:  # `tessera up` has created it, so it can only be missing on purpose
+        repository.create_target()
     batch_size = 1 if once else spec.landing.batch
     turns = Turns(spec, store, runtime, batch_size)
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)

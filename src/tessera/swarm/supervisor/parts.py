@@ -69,6 +69,7 @@ def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
         review=swarm.review,
         forge=swarm.forge,
         provenance=swarm.provenance,
+        is_supervised=True,
         poll_seconds=1,
     )
 

@@ -60,6 +60,8 @@ class Preflight:
                 self._check(commit, signals.any_arrived)
         except (KeyboardInterrupt, Stopped):
             return False
+        except Blocked as error:
+            raise InvalidRequest(f"no agent was started: {error}") from None
         except GitError as error:
             raise InvalidRequest(f"no agent was started, because git failed: {error}") from None
         return not signals.any_arrived()
@@ -169,8 +171,6 @@ class Preflight:
             failure = Checker(repository, self._workspaces, self._say).run(
                 commit, should_stop, label="preflight"
             )
-        except Blocked as error:
-            raise InvalidRequest(f"no agent was started: {error}") from None
         except Failed as error:
             failure = CheckFailure("the check does not finish", str(error))
         if failure is not None:

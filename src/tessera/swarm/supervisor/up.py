@@ -14,6 +14,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.store_urls import is_service
 from tessera.library import Tessera
 from tessera.swarm import poller
+from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
@@ -233,8 +234,11 @@ class RunningSwarm:
         repository, store = self._repository, self._store
         by_queue = {queue: reported.of_queue(store, queue) for queue in self._swarm.queues}
         tasks = [task for tasks in by_queue.values() for task in tasks]
-        target = repository.local_target()
-        leftovers.delete_merged(repository, target)
+        try:
+            target = repository.local_target()
+            leftovers.delete_merged(repository, target)
+        except Blocked:
+            target = repository.checkout.commit_of("HEAD")
         leftovers.delete_landed(store, repository, tasks)
         repository.branches.collect_garbage()
         for line in (

@@ -14,6 +14,7 @@ from tessera import agent_programs
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.temporary_directories import TemporaryDirectory
+from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
@@ -260,6 +261,8 @@ class LiveSession:
             if repository.worktrees.find(self.worktree.name) is None:
                 repository.clone.refresh()
                 repository.worktrees.add(self.worktree.name, repository.local_target())
+        except Blocked as error:
+            raise InvalidRequest(str(error)) from error
         except (GitError, OSError) as error:
             raise InvalidRequest(repository.explain_worktree_error(error)) from error
 
