@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -22,7 +23,15 @@ from tessera.swarm.landing import destinations
 from tessera.swarm.landing import tasks as landing_tasks
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.sandbox import choice
-from tessera.swarm.supervisor import leftovers, other_clones, parts, reported, summary, web_ui_key
+from tessera.swarm.supervisor import (
+    last_target,
+    leftovers,
+    other_clones,
+    parts,
+    reported,
+    summary,
+    web_ui_key,
+)
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
@@ -60,7 +69,7 @@ class RunningSwarm:
         `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`.
 
         Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` sets no remote
-        through which the clones could share their commits.
+        through which the clones could share their commits, or if unfinished work is meant for another branch.
         """
         landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
         self._repository = repository
@@ -74,6 +83,7 @@ class RunningSwarm:
         self._polls = swarm.forge is not None and swarm.forge.is_polled
         self._has_lost_forge = False
         self._define_queues()
+        last_target.require_unchanged(store, repository, swarm.queues)
         root = repository.root
         if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
@@ -109,6 +119,7 @@ class RunningSwarm:
         if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
             self._say("stopped before any agent started")
             return self._drain.is_empty()
+        last_target.record(self._repository, self._swarm.queues)
         self._say(f"{STARTED}: {self._advice.command('top')}")
         try:
             while not signals.stop.is_set():
@@ -121,6 +132,8 @@ class RunningSwarm:
         finally:
             stop_all(self._parts)
         self._clean_up_after_all()
+        with suppress(OSError):  # a full disk must not prevent the summary
+            last_target.record(self._repository, self._swarm.queues, self._store.counts().as_of)
         self._warn_of_other_clones()
         self._sync_checkout()
         return self._summarize(listed) and not self._has_lost_forge
