@@ -2,6 +2,13 @@
 
 from __future__ import annotations
 
+import re
+from unittest import mock
+
+import pytest
+
+from tessera.swarm.runners.command import ShellCommandHandler
+from tessera.swarm.runners.permissions import Request, Rules
 from tests.support.long_runs import cases, long_only
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
@@ -209,3 +216,64 @@ def test_a_nested_repository_fails_the_attempt_and_is_kept(project: Project, swa
     assert "app is a git repository of its own" in error
     assert (project.worktree_path("a+1") / "app" / "a.txt").exists()
     assert project.files() == ["README", "b.txt"]
+
+
+def start_conflicts_without_markers(project: Project, swarm: Swarm, *scripts: str) -> None:
+    """Send the task `a` back with a binary conflict, and a changed file that the user has deleted."""
+    project.commit("my logo", "old\0")
+    project.commit("legacy", "old")
+    swarm.task("a", "printf 'agent\\0' > 'my logo'; echo agent > legacy", *scripts)
+    swarm.work()
+    project.git("rm", "--quiet", "legacy")
+    project.git("commit", "--quiet", "-m", "Delete legacy", "--", "legacy")
+    project.commit("my logo", "user\0")
+    swarm.land()
+
+
+@cases("finish", "true", "touch legacy")
+def test_an_undecided_conflict_without_markers_fails(project: Project, swarm: Swarm, finish: str) -> None:
+    """The next attempt gets the same conflicts, and can decide them with git."""
+    decide = "git rm -q legacy; git add 'my logo'"
+    start_conflicts_without_markers(project, swarm, finish, decide)
+
+    swarm.drain()
+
+    (error,) = swarm.errors("again1:a")
+    assert ("my logo" in error, "legacy" in error) == (True, finish == "true")
+    assert "- legacy: deleted on the current side" in swarm.prompts("a")[2]
+    assert "- my logo: changed on both sides, and binary" in swarm.prompts("a")[2]
+    assert project.files() == ["README", "my logo"]
+
+
+@pytest.mark.parametrize(
+    ("commands", "logo", "files"),
+    [
+        ("touch", "user\0", ["README", "legacy", "my logo"]),
+        ("rm|git show", "agent\0", ["README", "my logo"]),
+    ],
+)
+def test_either_side_can_be_kept_without_permissions(
+    project: Project, swarm: Swarm, commands: str, logo: str, files: list[str]
+) -> None:
+    """The commands in the prompt need no approval, and do not write to the git directory."""
+    obey = f"grep '^- ' \"$task/prompt.$run\" | grep -oE '`({commands}) [^`]*' | tr -d '`' | sh -e"
+    start_conflicts_without_markers(project, swarm, obey)
+
+    swarm.drain()
+
+    assert (project.files(), project.git("show", "main:my logo")) == (files, logo)
+    offered = re.findall(r"To [\w ]+: `(.*?)`", swarm.prompts("a")[1])
+    assert [Rules().allow(Request("execute", line), str(project.path)) for line in offered] == [True] * 4
+
+
+def test_an_interruption_does_not_decide_a_conflict(project: Project, swarm: Swarm) -> None:
+    """Saving the unfinished work concludes the merge, so the next attempt must not build on that commit."""
+    start_conflicts_without_markers(project, swarm, "rm legacy; touch 'my logo'")
+
+    with mock.patch.object(ShellCommandHandler, "continues_work", True):
+        with mock.patch.object(ShellCommandHandler, "_work", return_value=None):
+            swarm.work()
+        swarm.drain()
+
+    assert "- legacy: deleted" in swarm.prompts("a")[1]
+    assert project.files() == ["README", "my logo"]

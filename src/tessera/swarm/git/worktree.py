@@ -329,9 +329,9 @@ class Worktree:
         return [
             name
             for name in changed
-            if (markers := _conflict_markers(untrusted_files.read(self.path, name, SCANNED_BYTES_MAX) or b""))
+            if (markers := conflict_markers(untrusted_files.read(self.path, name, SCANNED_BYTES_MAX) or b""))
             and markers
-            > _conflict_markers(self.git.run("cat-file", "blob", f"{base}:{name}", exit_codes=(0, 128)))
+            > conflict_markers(self.git.run("cat-file", "blob", f"{base}:{name}", exit_codes=(0, 128)))
         ]
 
     def ignored_files(self) -> list[str]:
@@ -379,7 +379,7 @@ class Worktree:
         for entry in self.git.fields("ls-files", "--stage", "-z"):
             info, _, name = entry.partition("\t")
             mode, blob, _ = info.split()
-            if name in wanted and _mode_and_id(self.path, name, like=blob) == (mode, blob):
+            if name in wanted and mode_and_id(self.path, name, like=blob) == (mode, blob):
                 found.append(name)
         return found
 
@@ -399,7 +399,7 @@ def _fingerprint(root: Path, name: str) -> bytes:
     return digest.digest()
 
 
-def _mode_and_id(root: Path, name: str, *, like: str) -> tuple[str, str] | None:
+def mode_and_id(root: Path, name: str, *, like: str) -> tuple[str, str] | None:
     """Return a regular file's git mode and blob id, computed without filters. None if unreadable.
 
     `like` is a sample object id, whose length selects SHA-1 or SHA-256.
@@ -412,5 +412,6 @@ def _mode_and_id(root: Path, name: str, *, like: str) -> tuple[str, str] | None:
     return None
 
 
-def _conflict_markers(content: bytes) -> int:
+def conflict_markers(content: bytes) -> int:
+    """Count the conflicts that are marked in a file's content."""
     return len(_CONFLICT_START.findall(content)) if _CONFLICT_MIDDLE.search(content) else 0

@@ -16,7 +16,7 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.file_lock import locked, try_lock
-from tessera.swarm.git import ref_files, submodules
+from tessera.swarm.git import markerless_conflicts, ref_files, submodules
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone
@@ -153,6 +153,8 @@ class Worktrees:
         if not worktree.is_empty():
             worktree.repair_link()
             worktree.recover_head()
+            if markerless_conflicts.undecided(worktree):
+                message += markerless_conflicts.UNDECIDED_NOTE
             worktree.stage()
             worktree.commit(message, sign=self._sign)
         worktree.repair_link()

@@ -15,6 +15,7 @@ from tessera.queue.models import Lease, TaskView
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git.command import GitError, GitKilled
+from tessera.swarm.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch, name_of
@@ -201,7 +202,12 @@ class Attempts:
             work = Work(*list(earlier.items())[-1])  # the agent replaced the checkpoint with its own
         else:
             return None
-        return work if self.repository.clone.import_commit(work.commit) else None
+        clone = self.repository.clone
+        if not clone.import_commit(work.commit):
+            return None
+        # Merging such a commit would hide its conflicts, so the new attempt repeats the original merge.
+        is_undecided = clone.git.text("log", "-1", "--format=%B", work.commit, "--").endswith(UNDECIDED_NOTE)
+        return None if is_undecided else work
 
     def _remove_worktrees(self, task_id: str) -> None:
         """Remove the worktrees of a task's earlier attempts, after committing their unfinished work."""

@@ -6,14 +6,14 @@ returned to the agent for changes.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.core.safe_text import visible
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.dependencies import resolution
-from tessera.swarm.git import provenance
+from tessera.swarm.git import markerless_conflicts, provenance
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -119,9 +119,10 @@ def merge(
     merged.includes = list(dict.fromkeys([*(rejected.includes if rejected else ()), *includes]))
     remaining = list(works)
     conflicts: list[str] = []
-    has_squashed = False
+    incoming, has_squashed = "", False
     while remaining and not conflicts:
         work = remaining.pop(0)
+        incoming = work.branch or work.commit[:12]
         parts = provenance.squashed_parts(git, work.commit, work.includes, base, *work.bases)
         _mark_as_merged(repository, worktree, parts)
         has_squashed |= bool(parts)
@@ -137,22 +138,35 @@ def merge(
             parts = provenance.squashed_parts(git, rejected.commit, rejected.includes, base)
             _mark_as_merged(repository, worktree, parts)
             conflicts = worktree.merge(rejected.commit, "--squash", "--ff")
+            incoming = "the last attempt"
             (worktree.git_dir / "SQUASH_MSG").unlink(missing_ok=True)
             merged.situation.append(
                 "Your worktree has the changes of the last attempt. Fix what was rejected."
             )
     if conflicts:
-        merged.situation.append(
-            "A merge in your worktree has conflicts. Resolve them first, keeping the intent of both sides,"
-            " and remove the conflict markers (<<<<<<<, =======, >>>>>>>) in:\n"
-            + bullets(map(visible, conflicts))
-        )
+        markerless = markerless_conflicts.record(worktree)
+        merged.situation.append(_conflict_instructions(conflicts, markerless, incoming))
     if remaining:
         merged.situation.append(
             "Then commit, and `git merge` the other work that this task needs:\n"
             + bullets(work.commit for work in remaining)
         )
     return merged
+
+
+def _conflict_instructions(conflicts: Sequence[str], markerless: Mapping[str, str], incoming: str) -> str:
+    """Tell the agent how to resolve `conflicts`. `markerless` describes those that have no markers."""
+    text = "A merge in your worktree has conflicts. Resolve them first, keeping the intent of both sides"
+    if marked := [visible(name) for name in conflicts if name not in markerless]:
+        text += f", and remove the conflict markers (<<<<<<<, =======, >>>>>>>) in:\n{bullets(marked)}"
+    if markerless:
+        text += "\n\n" if marked else ". "
+        text += (
+            "The following conflicts have no markers. Choose a side for each file, or edit it. The attempt"
+            f" fails if you leave one untouched. The incoming side is the work of {incoming}, and the current"
+            " side is what your worktree had before the merge.\n"
+        ) + bullets(visible(f"{name}: {description}") for name, description in markerless.items())
+    return text
 
 
 def _mark_as_merged(repository: Repository, worktree: Worktree, commits: Sequence[str]) -> None:

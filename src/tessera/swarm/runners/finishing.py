@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from tessera.swarm.git import submodules
+from tessera.swarm.git import markerless_conflicts, submodules
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -41,6 +41,11 @@ def commit_work(
     """
     place = saved.worktree
     _require_finished(repository, worktree, place)
+    if undecided := markerless_conflicts.undecided(worktree):
+        raise Failed(
+            f"conflicts without markers are left undecided in {_listed(undecided)}. The agent must edit,"
+            " replace or delete each file, or run `touch` or `git add` on it to keep it as it is"
+        )
     worktree.stage()
     if marked := worktree.files_with_conflict_markers(place.base):
         raise Failed(f"conflict markers are left in {_listed(marked)}")
