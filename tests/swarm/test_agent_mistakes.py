@@ -277,3 +277,52 @@ def test_an_interruption_does_not_decide_a_conflict(project: Project, swarm: Swa
 
     assert "- legacy: deleted" in swarm.prompts("a")[1]
     assert project.files() == ["README", "my logo"]
+
+
+SIDE_BRANCH = f"git switch -qc fix; echo one > a.txt; {COMMIT} First; git switch -q -"
+STASH = "echo one > a.txt; git stash -qu"
+
+
+@pytest.mark.parametrize(
+    ("script", "place", "restore"),
+    [(SIDE_BRANCH, "the branch fix", "merge"), (STASH, "the stash", "stash apply")],
+)
+def test_work_that_is_only_on_a_side_branch_or_in_the_stash_fails(
+    project: Project, swarm: Swarm, script: str, place: str, restore: str
+) -> None:
+    """The work is saved, and the error tells the next attempt how to restore it."""
+    swarm.task("first", "echo one > first.txt")  # the merged work of a dependency is not the agent's change
+    obey = f"grep -oE 'git {restore} [0-9a-f]+' \"$task/prompt.$run\" | sh -e"
+    swarm.task("a", script, obey, depends_on=["first"])
+
+    swarm.work()
+
+    (error,) = swarm.errors("a")
+    (saved,) = (branch for branch in project.branches() if "saved." in branch)
+    assert place in error
+    assert saved in error
+    assert project.outputs("a")[-1]["files"] == ["a.txt", "first.txt"]
+
+
+@cases("script", STASH, SIDE_BRANCH)
+def test_side_work_next_to_other_changes_is_a_warning(project: Project, swarm: Swarm, script: str) -> None:
+    """It may be a discarded experiment, so the attempt succeeds."""
+    swarm.task("a", f"{script}; echo two > b.txt")
+
+    assert "warning: Do a: the result does not include" in swarm.work()
+
+    assert project.outputs("a")[0]["files"] == ["b.txt"]
+    assert any("saved." in branch for branch in project.branches())
+
+
+def test_only_the_agents_own_side_work_counts(project: Project, swarm: Swarm) -> None:
+    """A branch or stash from before the attempt is not its work, and neither is a copy of a user's branch."""
+    project.git("switch", "--quiet", "--create", "draft")
+    project.commit("draft.txt", "not ready")
+    project.git("switch", "--quiet", "main")
+    swarm.workspace = {"setup": f"{SIDE_BRANCH}; {STASH}"}
+    swarm.task("a", "git switch -qc copy draft; git switch -q -; touch b; git stash -qu; git stash drop")
+
+    assert "warning" not in swarm.work()
+
+    assert (swarm.errors("a"), project.outputs("a")[0]["branch"]) == ([], None)

@@ -61,6 +61,10 @@ class Branches:
         git.run("update-ref", HEADS + branch, commit, current or "")
         return branch
 
+    def save(self, commit: str) -> str:
+        """Keep a commit that is on no task's branch in the user's repository. Return its new branch."""
+        return self.publish(f"{self.prefix()}saved.{commit[:8]}", commit)
+
     def delete(self, branch: str, *, if_part_of: str) -> bool:
         """Delete `branch`, provided that it is fully merged into the commit `if_part_of`.
 

@@ -36,6 +36,7 @@ from tessera.swarm.git.ref_files import OBJECT_ID, SYMBOLIC
 BRANCH_FILE: Final = "tessera-branch"  # names the attempt's branch, even if the agent has left it
 RECORD: Final = "tessera-exchanged"
 QUARANTINE: Final = "tessera-incoming"
+_MUTEX: Final = "tessera-exchange.mutex"
 _MERGE_FILES: Final = ("MERGE_HEAD", "MERGE_MSG", "MERGE_MODE")
 _ENTRY: Final = re.compile(r"[A-Za-z] (100644|100755|120000|160000) [0-9a-f]+ [0-3]")
 _CHECKSUM_BYTES: Final = 32  # at the end of an index
@@ -75,7 +76,7 @@ class Exchange:
         have missing or corrupt objects, discard those commits and raise `GitError`. The working files are
         kept.
         """
-        with locked(self._own / "tessera-exchange.mutex"):
+        with locked(self._own / _MUTEX):
             stored, record = content_of(self._own / RECORD), _Record()
             with suppress(msgspec.DecodeError):
                 record = msgspec.msgpack.decode(stored, type=_Record)
@@ -92,6 +93,11 @@ class Exchange:
                 f"the worktree's new commits are invalid, so Tessera dropped them: {problem}\n"
                 "The changes are still in the worktree's files, and can be committed again."
             )
+
+    def receive_commit(self, commit: str) -> None:
+        """Copy one of the agent's commits to the clone. Raise `InvalidObjects` if it is damaged."""
+        with locked(self._own / _MUTEX):
+            self._receive_objects([f"{commit}^{{commit}}"], list(filter(None, [self._git.resolve("HEAD")])))
 
     def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
         ref, agent, problem = self.branch_ref(), self._agent.path, None

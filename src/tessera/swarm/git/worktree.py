@@ -118,6 +118,10 @@ class Worktree:
         for directory in (self.agent.path, self.agent.provided, self.git_dir / exchange.QUARANTINE):
             state_directory.remove_tree(directory)
 
+    def receive_commit(self, commit: str) -> None:
+        """Copy one of the agent's commits to the clone. Raise `InvalidObjects` if it is damaged."""
+        self._exchange.receive_commit(commit)
+
     def sandbox_paths(self) -> tuple[list[Path], list[Path]]:
         """Return `(readable, writable)`: the paths that a sandbox must expose for git to work."""
         return self.agent.sandbox_paths()

@@ -164,7 +164,7 @@ class Worktrees:
         if branch is not None and is_own and self._branches.is_task_branch(branch):
             self._branches.publish(branch, head)
         elif not (self._was_detached_at(worktree, head) or self._branches.contain(head)):
-            branch = self._branches.publish(f"{self._branches.prefix()}saved.{head[:8]}", head)
+            branch = self._branches.save(head)
             self._say(f"the changes in {worktree.name} are on the branch {branch}")
 
     def _publish_abandoned_branch(self, worktree: Worktree, current: str | None) -> None:

@@ -14,6 +14,7 @@ from tessera.core.errors import NotFound
 from tessera.queue.models import Lease, TaskView
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git import side_work
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.swarm.git.repository import Repository
@@ -162,6 +163,7 @@ class Attempts:
             context.progress("working")
         if not is_resumed:
             results.record_ignored_files(worktree)
+            side_work.record_start(worktree, saved.worktree.branch)
         if saved.answer is None:
             blockers.resolve(context, keep=Kind.PROGRAM)
         return notes

@@ -6,7 +6,8 @@ import os
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from tessera.swarm.git import markerless_conflicts, submodules
+from tessera.core.safe_text import visible
+from tessera.swarm.git import markerless_conflicts, side_work, submodules
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -14,6 +15,7 @@ from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners import commit_check, squashing
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.commit_hooks import CommitHooks, Rejected, RunCommand
+from tessera.swarm.runners.work import title_of
 from tessera.worker import Context, Failed
 
 MEGABYTE: Final = 1_000_000
@@ -52,6 +54,15 @@ def commit_work(
     lease, files = context.lease, [] if worktree.is_merging() else worktree.staged_files()
     if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
         raise Failed(f"the agent changed files that this task may not change: {why}")
+    if left := list(side_work.save(worktree, place.branch, repository.branches)):
+        where = "; ".join(map(_describe_side_work, left))
+        if side_work.is_unchanged(worktree, place.branch):
+            raise Failed(
+                f"the agent changed nothing on the task's branch, and left its work {where}."
+                " The agent must not switch branches or use `git stash`"
+            )
+        title = title_of(context.handover.title, lease.brief) or lease.task_id
+        say(f"warning: {title}: the result does not include the work that the agent left {where}")
     hooks = CommitHooks(repository, worktree, place, run, say)
     has_committed = worktree.commit(message, sign=repository.signs)
     if worktree.head() == place.base:
@@ -113,6 +124,14 @@ def _return_to_branch(
     git.run("symbolic-ref", "HEAD", ref)
     if other and users is None and not repository.branches.is_task_branch(other):
         worktree.agent.delete_branch(other)  # the next agent may choose the same name
+
+
+def _describe_side_work(work: side_work.SideWork) -> str:
+    """Say where an agent left some work, where it is saved, and how to restore it."""
+    place, command = (
+        (f"on the branch {work.branch}", "merge") if work.branch else ("in the stash", "stash apply")
+    )
+    return visible(f"{place} (saved as {work.saved_as}; `git {command} {work.commit[:12]}` restores it)")
 
 
 def _reject_copied_files(worktree: Worktree, base: str) -> None:
