@@ -326,3 +326,23 @@ def test_only_the_agents_own_side_work_counts(project: Project, swarm: Swarm) ->
     assert "warning" not in swarm.work()
 
     assert (swarm.errors("a"), project.outputs("a")[0]["branch"]) == ([], None)
+
+
+def test_a_silent_check_that_times_out_is_reported_as_a_timeout(project: Project, swarm: Swarm) -> None:
+    swarm.task("a", "touch slow")
+    swarm.work()
+
+    messages = swarm.land(check="test ! -e slow || sleep 60", timeout_seconds=1)
+
+    assert "within 1 seconds on the merged state, and prints nothing." in messages
+    assert "no error was given" not in messages
+
+
+@cases("strategy", "squash", "merge")
+def test_reverted_work_is_not_reported_as_landed(project: Project, swarm: Swarm, strategy: str) -> None:
+    swarm.task("a", "touch broken", "rm broken")
+
+    messages = swarm.drain(check="test ! -e broken", strategy=strategy)
+
+    assert "no changes to land: Do a (its commits leave every file as it was)" in messages
+    assert "landed:" not in messages

@@ -54,6 +54,8 @@ class CheckFailure:
         """Return the failure as text. `where` names what was checked, such as "the merged state"."""
         ending = "" if self.code is None else f"\n(exit code {self.code})"
         hint = f"\n{choice.HINT}" if self.in_sandbox else ""
+        if not (self.output.strip() or ending):
+            return f"{self.headline} on {where}, and prints nothing.{hint}"
         return f"{self.headline} on {where}:\n\n{self.output}{ending}{hint}"
 
 

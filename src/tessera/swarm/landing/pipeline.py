@@ -153,7 +153,7 @@ class Pipeline:
 
                     included.withdraw_reviews(candidate)
                 if not self._quiet:
-                    self._say(f"landed: {candidate.title} ({_size_and_cost(candidate, outcome, task_ids)})")
+                    self._say(_landed_line(candidate, outcome, task_ids))
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> SentBack:
@@ -214,8 +214,8 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
     return Candidate(task, output, work, title, context)
 
 
-def _size_and_cost(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> str:
-    """Summarize the files changed and the LLM cost, as in "3 files, $0.42". Omit an unknown cost."""
+def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> str:
+    """Return a progress line such as "landed: Fix parser (3 files, $0.42)". Omit an unknown cost."""
     output = candidate.output
     files = landed.file_count or output.get("file_count") or len(output.get("files") or ())
     usd = 0.0
@@ -224,4 +224,7 @@ def _size_and_cost(candidate: Candidate, landed: Landed, task_ids: Iterable[str]
             usd += sum(
                 job.cost_usd or 0 for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs
             )
-    return f"{files:,} file{'' if files == 1 else 's'}" + (f", ${usd:,.2f}" if usd else "")
+    cost = f", ${usd:,.2f}" if usd else ""
+    if not files and "files" in output and landed.pull_request is None:  # people may push to a pull request
+        return f"no changes to land: {candidate.title} (its commits leave every file as it was{cost})"
+    return f"landed: {candidate.title} ({files:,} file{'' if files == 1 else 's'}{cost})"
