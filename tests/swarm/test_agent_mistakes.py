@@ -346,3 +346,16 @@ def test_reverted_work_is_not_reported_as_landed(project: Project, swarm: Swarm,
 
     assert "no changes to land: Do a (its commits leave every file as it was)" in messages
     assert "landed:" not in messages
+
+
+def test_a_file_that_both_sides_renamed_has_no_markers_to_remove(project: Project, swarm: Swarm) -> None:
+    project.commit("old", "text")
+    swarm.task("a", "mv old agents", "rm users; touch agents")
+    swarm.work()
+    project.git("mv", "old", "users")
+    project.git("commit", "--quiet", "-m", "Rename", "--", "old", "users")
+
+    swarm.drain()
+
+    assert "remove the conflict markers" not in swarm.prompts("a")[1]
+    assert project.files() == ["README", "agents"]

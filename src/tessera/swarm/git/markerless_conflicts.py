@@ -33,7 +33,10 @@ def record(worktree: Worktree) -> dict[str, str]:
     descriptions, times = {}, {}
     for name, stages in _unmerged(worktree).items():
         status = untrusted_files.status(worktree.path, name)
-        if status is None or stat.S_ISDIR(status.st_mode):  # both sides removed it, or it is a submodule
+        if stages.keys() == {_BASE}:
+            descriptions[name] = "renamed on both sides. Choose among its new names."
+            continue
+        if status is None or stat.S_ISDIR(status.st_mode):  # a directory is a submodule
             continue
         content = untrusted_files.read(worktree.path, name, SCANNED_BYTES_MAX) or b""
         if not (_OURS in stages and _THEIRS in stages and conflict_markers(content)):
