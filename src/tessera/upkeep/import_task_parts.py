@@ -305,7 +305,7 @@ class TaskParts:
                 )
             if int(found[1]) < changed_at:
                 raise LeftOut(
-                    f"this {kind} is newer in the file than in the store, but an import cannot update "
+                    f"this {kind} is newer in the file than in the store, but imports never overwrite "
                     "existing data; import the file into an empty store instead"
                 )
             return False
