@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tessera.core.errors import TesseraError
-from tessera.user_tasks.names import LANDING_KIND
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -17,6 +16,7 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
     Return None if the task has no unlanded work, or cannot be read.
     """
     from tessera.swarm.dependencies.resolution import State, resolve
+    from tessera.user_tasks.names import LANDING_KIND
 
     try:
         task = store.task(task_id, follow=True)
