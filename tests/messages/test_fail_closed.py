@@ -151,7 +151,7 @@ def test_leftover_pending_record_is_cleaned_up(mail: Mail, ledger: AgentFiles) -
         (INTENTS["for an older row"][0], "as unfinished, but it is not the latest"),
         (INTENTS["a pointer alone, to nothing"][0], "its file in pending/ is missing"),
         (INTENTS["a pointer alone, to an older row"][0], "its file in pending/ is missing"),
-        (INTENTS["with the pointer to another"][0], "does not match the sent message"),
+        (INTENTS["with the pointer to another"][0], "has the wrong checksum for message"),
     ],
 )
 def test_send_rejects_damage_at_the_tip(
