@@ -84,11 +84,13 @@ def edit_tasks(
     edited = {}
     for task in _existing(model, task_ids):
         previous = {name: getattr(task, name) for name in values}
+        saves_brief = "brief" in values or ("title" in values and not task.damaged)
+        was_damaged = task.damaged if saves_brief else None
         if _edit(model, task, values):
-            edited[task.task_id] = previous
+            edited[task.task_id] = previous, was_damaged
     change_id = _record(model, edited=list(edited))
-    for task_id, previous in edited.items():
-        model.tasks[task_id].edits.append(Edit(change_id, previous))
+    for task_id, saved in edited.items():
+        model.tasks[task_id].edits.append(Edit(change_id, *saved))
     return Fields(edited=sorted(edited), passed_over=sorted(set(task_ids) - set(edited)))
 
 
@@ -130,13 +132,15 @@ def undo_change(model: Model, change_id: str) -> Fields:
 
 def _undo_edit(model: Model, task: Task, change_id: str) -> bool:
     index = [edit.change_id for edit in task.edits].index(change_id)
-    edit, later = task.edits[index], [edit for edit in task.edits[index + 1 :] if not edit.undone]
+    edit, later = task.edits[index], task.edits[index + 1 :]
     listed = task.task_id in (model.observed.result or {}).get("restored", ())
     if edit.undone:  # a second undo changes nothing, but may list the task
         return listed
     # Later edits prevent the undo. If together they changed nothing, the store may ignore them.
     before_later = {name: value for edit in reversed(later) for name, value in edit.previous.items()}
-    if later and not (listed and vars(task) | before_later == vars(task)):
+    if not all(each.undone for each in later) and not (listed and vars(task) | before_later == vars(task)):
         return False
     edit.undone = _edit(model, task, edit.previous)
+    if edit.undone and edit.was_damaged is not None:
+        task.damaged = edit.was_damaged
     return edit.undone

@@ -113,6 +113,7 @@ class Schedule:
 class Edit:
     change_id: str
     previous: dict[str, Any]  # the values that it replaced
+    was_damaged: bool | None = None  # the state of the brief that it saved, if it saved one
     undone: bool = False
 
 
