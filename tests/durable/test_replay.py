@@ -650,3 +650,20 @@ def test_a_failure_that_an_outer_branch_caught_is_replayed(task):
     task.failing = set()
 
     assert task.output(flow) == "b1outside a step2"
+
+
+def test_an_error_that_a_recorded_result_causes_says_how_to_discard_it(task, caplog):
+    def parse(context):
+        int(context.step("ask", task.model, "number"))
+
+    def ask_again(context):
+        context.step("ask", task.model, "number")
+        context.step("ask", task.model, "more")
+
+    task.failing.add("more")
+    task.run(parse)
+    task.run(ask_again)
+    assert "--from-scratch" not in caplog.text
+
+    task.run(parse)
+    assert f"tessera retry {task.task_id} --from-scratch" in caplog.text

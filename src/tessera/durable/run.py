@@ -19,6 +19,10 @@ from tessera.worker.outcomes import Failed
 # A result reaches the code that awaits it within a few iterations of the event loop, even through nested
 # `gather` calls. Suspending too early is harmless, because the replay continues from there.
 IDLE_ITERATIONS: Final = 20
+_REPLAY_NOTE: Final = (
+    "This attempt ran no step: it reused recorded results. If one of them causes the error, such as a "
+    "model's invalid answer, every retry fails too. To discard them: tessera retry {} --from-scratch"
+)
 
 
 async def run_async(
@@ -124,8 +128,12 @@ async def _finish(
     if error is None:
         await execution.record(execution.failures.unrecorded())
     else:
+        withdrawn = waits.withdrawn(error) + execution.failures.withdrawn(error)
+        only_replayed = 0 < execution.latest_result < execution.number and not withdrawn
+        if only_replayed and not isinstance(error, Failed | TaskFailed):
+            error.add_note(_REPLAY_NOTE.format(execution.held.lease.task_id))
         with suppress(TesseraError):  # the function's own error is more useful
-            await execution.record(waits.withdrawn(error) + execution.failures.withdrawn(error))
+            await execution.record(withdrawn)
     await execution.journal.close()
     return result, error
 
