@@ -6,13 +6,17 @@ from collections import Counter
 from itertools import count
 
 import pytest
+from pydantic import BaseModel, Field
 from pydantic_ai import (
     Agent,
+    ApprovalRequired,
     DeferredToolRequests,
     ModelResponse,
+    ModelRetry,
     RequestUsage,
     RunContext,
     TextPart,
+    Tool,
     ToolCallPart,
     ToolReturnPart,
 )
@@ -20,6 +24,7 @@ from pydantic_ai.models.function import FunctionModel
 from pydantic_ai.models.test import TestModel as SchemaModel
 
 import tessera
+from tessera.durable import current_context
 from tessera.durable.pydantic_ai import TesseraDurability
 from tessera.testing import World, temporary_store
 from tests.frameworks.crashes import Crashes
@@ -320,14 +325,151 @@ def test_waiting_for_a_batch_frees_the_worker_and_keeps_the_job(task, is_async):
 
 def test_a_question_about_large_arguments_says_what_it_omits(task):
     def respond(messages, info):
-        return ModelResponse([ToolCallPart("write", {"text": "é" * 100_000})])
+        arguments = {"text": "é" * 100_000, "lines": [1] * 9000, "path": "a.txt"}
+        return ModelResponse([ToolCallPart("write", arguments)])
 
     agent = Agent(FunctionModel(respond), name="editor", capabilities=[TesseraDurability()])
 
     @agent.tool_plain(requires_approval=True)
-    def write(text: str) -> None: ...
+    def write(text: str, lines: list[int], path: str) -> None: ...
 
     async def flow():
         await agent.run("go")
 
-    assert "more bytes are not shown" in task.start(flow).park_reason
+    question = task.start(flow).park_reason
+
+    assert "more bytes are not shown" in question
+    assert '"path": "a.txt"' in question
+
+
+def scripted(*calls):
+    """A model that makes one call in each turn, and then repeats what it was told about them."""
+
+    def respond(messages, info):
+        turn = sum(isinstance(message, ModelResponse) for message in messages)
+        told = [part for message in messages for part in message.parts if isinstance(part, ToolReturnPart)]
+        text = TextPart(" | ".join(part.model_response_str() for part in told))
+        return ModelResponse([ToolCallPart(*calls[turn], "same_id") if turn < len(calls) else text])
+
+    return FunctionModel(respond)
+
+
+class Deploys:
+    """A shop agent whose `pay` tool can be replaced while its task waits for the approval of `close`."""
+
+    def __init__(self, task, *payments):
+        self.task, self.model = task, scripted(*(("pay", each) for each in payments), ("close", {}))
+
+    def deploy(self, parameter="order", *, requires_approval=False):
+        def pay():
+            self.task.log("pay")
+            return "paid"
+
+        tools = [Tool(lambda: "closed", name="close", requires_approval=True)]
+        if parameter == "currency":
+            tools.append(Tool(lambda currency: pay(), name="pay"))
+        elif parameter == "order":
+            tools.append(Tool(lambda order: pay(), name="pay", requires_approval=requires_approval))
+        self.agent = Agent(self.model, name="shop", tools=tools, capabilities=[TesseraDurability()])
+
+    async def flow(self):
+        return (await self.agent.run("go")).output
+
+
+@pytest.mark.parametrize("approved", [True, False])
+@pytest.mark.parametrize("is_answered_first", [True, False])
+def test_an_answer_still_applies_after_a_tool_stops_requiring_approval(task, approved, is_answered_first):
+    shop = Deploys(task, {"order": 7})
+    shop.deploy(requires_approval=True)
+    task.start(shop.flow)
+    if not is_answered_first:
+        shop.deploy()
+    task.answer(approved)
+    shop.deploy()
+    task.answer()
+
+    assert task.calls["pay"] == approved
+    assert task.output == ("paid | closed" if approved else "The tool call was denied. | closed")
+
+
+@pytest.mark.parametrize("parameter", ["currency", None])
+def test_a_completed_call_is_not_reported_as_failed_after_its_tool_changes(task, parameter):
+    shop = Deploys(task, {"order": 7})
+    shop.deploy("order")
+    task.start(shop.flow)
+    shop.deploy(parameter)
+
+    assert "tool 'pay' ran in an earlier attempt, but the same call is now" in task.answer().last_error
+
+    shop.deploy("order")
+    task.task_id = task.store.requeue(task.task_id)
+    task.run()
+    assert (task.output, task.calls["pay"]) == ("paid | closed", 1)
+
+
+def test_a_rejected_call_does_not_run_after_its_tool_changes(task):
+    shop = Deploys(task, {"currency": "EUR"}, {"order": 7})
+    shop.deploy("order")
+    task.start(shop.flow)
+    shop.deploy("currency")
+
+    assert "tool 'pay' was rejected in an earlier attempt, but now passes" in task.answer().last_error
+    assert task.calls["pay"] == 1
+
+
+def test_a_tool_that_asks_for_a_retry_or_for_approval_replays(task):
+    def pay(context: RunContext, order: int):
+        task.log(order)
+        if order == 1:
+            raise ModelRetry("wrong order")
+        if not context.tool_call_approved:
+            raise ApprovalRequired
+        return "paid"
+
+    model = scripted(("pay", {"order": 1}), ("pay", {"order": 2}), ("pay", {"order": 3}))
+    agent = Agent(model, name="shop", tools=[pay], capabilities=[TesseraDurability()])
+
+    async def flow(context):
+        await agent.run("go")
+        await context.approval("Close?")
+
+    task.start(flow)
+    task.answer(False)
+    task.answer()
+
+    assert task.answer().state == "done"
+    assert task.calls == {1: 1, 2: 1, 3: 2}
+
+
+def test_the_model_sees_the_field_aliases_of_a_tool_result(task):
+    class Order(BaseModel):
+        order_id: int = Field(alias="orderId")
+
+    tools = [Tool(lambda: Order(orderId=7), name="look_up")]
+    agent = Agent(scripted(("look_up", {})), name="shop", tools=tools, capabilities=[TesseraDurability()])
+
+    async def flow():
+        return (await agent.run("go")).output
+
+    task.start(flow)
+
+    assert task.output == run_sync(agent, "go") == '{"orderId":7}'
+
+
+def test_a_step_in_an_output_function_runs_once(task):
+    async def send(text: str) -> str:
+        await current_context().step("send", task.log, text)
+        return "sent"
+
+    model = scripted(("final_result", {"text": "hello"}))
+    agent = Agent(model, name="mailer", output_type=send, capabilities=[TesseraDurability()])
+
+    async def flow(context):
+        output = (await agent.run("go")).output
+        await context.approval("Close?")
+        return output
+
+    task.start(flow)
+    task.answer()
+
+    assert (task.output, task.calls) == ("sent", {"hello": 1})

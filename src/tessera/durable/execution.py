@@ -86,6 +86,8 @@ class Execution:
     def entry(self, call: Call, kind: str, **fields: Any) -> Entry:
         """Build the entry that records `call` in the task's list of steps."""
         detail = {"run": self.number, "position": call.position, **fields.pop("detail", {})}
+        if call.labels:
+            detail["labels"] = list(call.labels)
         return {"key": call.key, "name": call.name, "kind": kind, "detail": detail, **fields}
 
     def next_turn(self) -> dict[str, int]:

@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 
 from tessera.durable.context import TaskContext
-from tessera.durable.replay import current_branch, digest, group_key
+from tessera.durable.errors import CodeChanged
+from tessera.durable.replay import current_branch, digest, group_key, labels
 from tessera.durable.steps import Step
 from tessera.durable.usage import running_step
 
@@ -65,6 +66,36 @@ async def group(context: TaskContext, name: str, inputs: object, branch: object)
         yield step.call.position is not None
     finally:
         group_key.reset(token)
+
+
+@contextmanager
+def labelled(*names: str) -> Iterator[None]:
+    """Context manager that labels the steps and waits that start inside it, for `is_unreached`."""
+    token = labels.set(tuple(map(_in_group, names)))
+    try:
+        yield
+    finally:
+        labels.reset(token)
+
+
+def is_unreached(context: TaskContext, label: str) -> bool:
+    """Return True if this group has a recorded step or wait with `label` that the replay has not reached.
+
+    This reveals that changed code has skipped something that an earlier attempt did.
+    """
+    execution = context._execution
+    return execution.replay.is_unreached(_in_group(label), execution.journal.recorded)
+
+
+def reject_change(context: TaskContext, difference: str) -> None:
+    """End the run with `CodeChanged`, unless the task is declared with `rerun_changed`."""
+    if not context._execution.replay.rerun_changed:
+        with context._execution.interrupting():
+            raise CodeChanged(context.task_id, difference)
+
+
+def _in_group(label: str) -> str:
+    return digest(group_key.get(), label)[:16]
 
 
 async def _start(inputs: object) -> None:

@@ -30,6 +30,8 @@ from tessera.worker.reports import log
 _previous_key: ContextVar[str] = ContextVar("tessera_previous_key", default="")
 # The key of the step that opened the current group of calls. See `groups.py`.
 group_key: ContextVar[str] = ContextVar("tessera_group_key", default="")
+# The labels for the calls that start now. See `groups.labelled`.
+labels: ContextVar[tuple[str, ...]] = ContextVar("tessera_labels", default=())
 
 
 def current_branch() -> object:
@@ -52,12 +54,14 @@ class Call(Struct, frozen=True):
         position: The call's place (1, 2, ...) among the function's sequential calls. None for a call from
             concurrent code or from inside a step.
         branch: The `asyncio.Task` or thread that made the call.
+        labels: Names under which a replay can find the recorded call without reaching it.
     """
 
     key: str
     name: str
     position: int | None
     branch: object
+    labels: tuple[str, ...] = ()
 
 
 class Replay:
@@ -68,6 +72,7 @@ class Replay:
 
     def __init__(self, task_id: str, *, rerun_changed: bool) -> None:
         self.main_branch: object = None
+        self.rerun_changed = rerun_changed
         self._task_id = task_id
         self._lock = threading.Lock()
         self._occurrences: Counter[str] = Counter()
@@ -77,6 +82,7 @@ class Replay:
         self._unresolved = 0  # calls that have not been looked up yet
         self._checks_changes = not rerun_changed
         self._matched: set[str] = set()
+        self._keys_by_label: dict[str, list[str]] | None = None
         self._latest_run = 0  # of the matched entries
 
     def unique_key(self, *identity: object) -> str:
@@ -135,7 +141,7 @@ class Replay:
             position = self._position if is_main else None
         if not is_main:
             _previous_key.set(key)
-        return Call(key, name[:STEP_NAME_CHARS_MAX], position, branch)
+        return Call(key, name[:STEP_NAME_CHARS_MAX], position, branch, labels.get())
 
     def _warn_of_objects(self, name: str, opaque: Sequence[object], first: Sequence[object]) -> None:
         """Warn once if two steps differ only in objects, so that nothing but their order identifies them."""
@@ -184,8 +190,8 @@ class Replay:
         """
         with self._lock:
             self._unresolved -= 1
+            self._matched |= {key, call.key}
             if (entry := recorded.get(key)) is not None:
-                self._matched.add(key)
                 self._latest_run = max(self._latest_run, entry.detail["run"])
                 return entry
             # Whatever follows a new call may depend on its result, so only the first one is checked.
@@ -193,6 +199,16 @@ class Replay:
         if is_checked and call.position is not None:
             self._reject_other_call(call, recorded)
         return None
+
+    def is_unreached(self, label: str, recorded: Mapping[str, models.Step]) -> bool:
+        """Return True if an earlier run completed a call with `label`, and this run has not reached it."""
+        with self._lock:
+            if self._keys_by_label is None:
+                self._keys_by_label = {}
+                for entry in list(recorded.values()):
+                    for each in (entry.detail or {}).get("labels", ()) if entry.error is None else ():
+                        self._keys_by_label.setdefault(each, []).append(entry.key)
+            return not self._matched.issuperset(self._keys_by_label.get(label, ()))
 
     def _reject_other_call(self, call: Call, recorded: Mapping[str, models.Step]) -> None:
         for entry in recorded.values():

@@ -22,8 +22,10 @@ from pydantic_ai.durable_exec import (
     record_durable_unit,
 )
 
+from tessera.durable import groups
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, record_cost
 from tessera.durable.errors import CodeChanged
+from tessera.durable.pydantic_ai import tool_calls
 from tessera.durable.pydantic_ai.identity import identify, options_digest
 
 _NO_CONFIG: Final = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
@@ -83,25 +85,28 @@ class StepBackend(JournalCallableOperationBackend[None]):
         async def run() -> object:
             nonlocal executed
             executed = True
-            return {"result": await body(), "options": options}
+            tool_calls.check_before_running(context, parameters)
+            with groups.labelled():  # a tool's own steps are not part of the call
+                return {"result": await body(), "options": options}
 
-        label = self._label(operation_id, name, parameters)
+        name = self._step_name(operation_id, name, parameters)
         token = _body.set(run)
         try:
-            recorded = await context.step(label, _operation, identify(parameters, cache_key[1:]))
+            with groups.labelled(*tool_calls.check_before_step(context, parameters)):
+                recorded = await context.step(name, _operation, identify(parameters, cache_key[1:]))
         finally:
             _body.reset(token)
         if recorded["options"] != options and is_concurrent.get():
             raise CodeChanged(
                 context.task_id,
-                f"step {label!r} has different instructions, settings or output type than in an earlier "
+                f"step {name!r} has different instructions, settings or output type than in an earlier "
                 "attempt. Either the code changed, or the replay confused two concurrent runs of this agent. "
                 "To be told apart, such runs must differ in their prompt or deps",
             )
         record_durable_unit(executed=executed)
         return recorded["result"]
 
-    def _label(self, operation_id: DurableOperationId, name: str, parameters: Any) -> str:
+    def _step_name(self, operation_id: DurableOperationId, name: str, parameters: Any) -> str:
         """Return an operation's step name, such as "AGENT: model" or "AGENT: tool TOOL".
 
         A replay finds recorded steps by name, so changing this format would make existing tasks repeat calls.

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from contextvars import ContextVar
+from functools import cached_property
 from typing import Any, Final
 
+from pydantic import TypeAdapter
 from pydantic_ai import AgentRunResult, DeferredToolRequests, DeferredToolResults, RunContext, ToolCallPart
 from pydantic_ai.capabilities import WrapRunHandler
 from pydantic_ai.durable_exec import (
     JSON_CODEC,
     BaseDurabilityCapability,
+    CallToolResult,
     DurabilityEngineSpec,
     conversation_id_from_run_id,
     replay_scope,
@@ -22,12 +26,14 @@ from tessera.durable import groups
 from tessera.durable.context import current_context
 from tessera.durable.errors import CodeChanged
 from tessera.durable.execution import Suspended
+from tessera.durable.pydantic_ai import tool_calls
 from tessera.durable.pydantic_ai.backend import StepBackend, is_concurrent, task_context
 from tessera.durable.pydantic_ai.identity import stable
 from tessera.durable.usage import running_step
 from tessera.worker.outcomes import Failed
 
 _QUESTION_BYTES_MAX: Final = REASON_BYTES_MAX - 1024  # leaves room for remarks
+_STRING_CHARS_MIN: Final = 20
 # The branch of the task function that started the agent run.
 _caller: ContextVar[object] = ContextVar("tessera_agent_caller", default=None)
 
@@ -36,6 +42,22 @@ def _unrecordable(error: Exception) -> Failed:
     return Failed(
         f"an agent's result cannot be recorded: {error}. Return JSON values or models.", retry=False
     )
+
+
+class _Codec:
+    """Converts an operation's result to JSON and back. Tool results keep the aliases that a model sees."""
+
+    @cached_property  # an adapter knows only the event classes that were defined before it
+    def _tool_result(self) -> TypeAdapter[Any]:
+        return TypeAdapter(CallToolResult)
+
+    def dump(self, tp: Any, value: Any) -> Any:
+        if tp is CallToolResult:
+            return self._tool_result.dump_python(value, mode="json", by_alias=True)
+        return JSON_CODEC.dump(tp, value)
+
+    def load(self, tp: Any, payload: Any) -> Any:
+        return JSON_CODEC.load(tp, payload)
 
 
 class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
@@ -56,7 +78,7 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         engine_name="Tessera",
         durable_unit_noun="step",
         durable_container_noun="task",
-        codec=JSON_CODEC,
+        codec=_Codec(),
         serialization_failure=_unrecordable,
         # Connect to an MCP server only when a step needs it, and not for a replay.
         toolset_lifecycles={
@@ -130,19 +152,35 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         """Ask a person to approve each tool call that still needs approval, and wait for the answers."""
         if not self.in_durable_context or self.in_durable_unit:  # a step cannot wait
             return None
-        context = task_context()
-        return requests.build_results(
-            approvals={
-                call.tool_call_id: await context.approval(self._question(call)) for call in requests.approvals
-            }
-        )
+        approvals: dict[str, Any] = {}
+        for call in requests.approvals:
+            with groups.labelled(tool_calls.label("asked", ctx.run_step, call.tool_call_id)):
+                approvals[call.tool_call_id] = await task_context().approval(_question(self.name, call))
+        return requests.build_results(approvals=approvals)
 
-    def _question(self, call: ToolCallPart) -> str:
-        text = f"Allow {self.name} to call {call.tool_name} with {call.args_as_json_str()}?"
-        data = text.encode()
-        if (hidden := len(data) - _QUESTION_BYTES_MAX) <= 0:
-            return text
-        shown = data[:_QUESTION_BYTES_MAX].decode(errors="ignore")
-        return (
-            f"{shown}\n\n{hidden:,} more bytes are not shown. They are in the output of the last model step."
-        )
+
+def _question(agent_name: str, call: ToolCallPart) -> str:
+    """Return the question that asks for a call's approval. Shorten long arguments, so that all are shown."""
+    start, arguments = f"Allow {agent_name} to call {call.tool_name} with ", call.args_as_json_str()
+    size, chars_max = len(arguments.encode()), _QUESTION_BYTES_MAX
+    if (room := _QUESTION_BYTES_MAX - len(start.encode()) - 1) >= size:
+        return f"{start}{arguments}?"
+    while len(arguments.encode()) > room and (chars_max := chars_max // 2) >= _STRING_CHARS_MIN:
+        arguments = json.dumps(_shortened(call.args_as_dict(), chars_max), ensure_ascii=False)
+    shown = arguments.encode()[:room]
+    return (
+        f"{start}{shown.decode(errors='ignore')}?\n\nAbout {size - len(shown):,} more bytes are not shown. "
+        "They are in the output of the last model step."
+    )
+
+
+def _shortened(value: Any, length: int) -> Any:
+    """Return a JSON value whose strings and lists are cut to `length`, with an ellipsis at each cut."""
+    match value:
+        case str() if len(value) > length:
+            return value[:length] + "…"
+        case list():
+            return [_shortened(item, length) for item in value[:length]] + ["…"] * (len(value) > length)
+        case dict():
+            return {key: _shortened(item, length) for key, item in value.items()}
+    return value
