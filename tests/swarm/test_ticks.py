@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.errors import InvalidRequest
 from tessera.plans import identity, reading, storing, tasks, ticking
+from tessera.swarm.git.checkout import Checkout
 from tests.support.long_runs import cases, long_only
 from tests.swarm import landings
 from tests.swarm.project import Project
@@ -19,7 +21,8 @@ PLAN = "- [ ] Alpha\n- [ ] Beta\n- [ ] Gamma"
 
 def finish(project: Project, file: Path, *titles: str, base: str = "main") -> None:
     """Finish the items with these titles, each as a task that has the title as its id and adds a file."""
-    briefs = {task.item.title: task.request["brief"] for task in tasks.of(reading.read(file), "fixes")}
+    plan = PlanFile(file, "fixes", None, None, sequential=False, checkout=Checkout(project.path))
+    briefs = {task.item.title: task.request["brief"] for task in plan.tasks}
     landings.finish(project, {title: {title: "text"} for title in titles}, base, briefs)
 
 
@@ -67,6 +70,26 @@ def test_files_that_a_commit_cannot_update_are_ticked_in_place(project: Project,
     assert edited.read_text() == "- [ ] My own\n- [x] Alpha\n- [ ] Beta\n- [ ] Gamma\n"
     assert outside.read_text() == "- [ ] Alpha\n- [x] Beta\n- [ ] Gamma"
     assert "could not tick the box of 'Do Gamma': deleted.md no longer exists" in messages
+
+
+@cases("place", "repository", "worktree")
+def test_a_plan_in_another_checkout_is_ticked_in_its_own_repository(
+    project: Project, tmp_path: Path, place: str
+) -> None:
+    project.commit("PLAN.md", "- [ ] Alpha")
+    project.write_config({"command": "touch alpha"}, landing={"tick": True, "check": "true"})
+    other = tmp_path / "other"
+    if place == "worktree":
+        project.git("worktree", "add", "--quiet", "--detach", str(other))
+    else:
+        project.git("init", "--quiet", str(other))
+        (other / "PLAN.md").write_text("- [ ] Alpha")
+
+    project.run("up", str(other / "PLAN.md"), "--drain")
+
+    assert "alpha" in project.files()
+    assert ("[x]" in project.git("show", "main:PLAN.md")) == (place == "worktree")
+    assert ("[x]" in (other / "PLAN.md").read_text()) == (place == "repository")
 
 
 @long_only

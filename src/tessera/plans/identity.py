@@ -41,6 +41,7 @@ class Source(Struct, frozen=True, omit_defaults=True):
     format: str | None = None  # if the user chose it
     encoding: str | None = None
     key: str = ""  # from `id=`
+    checkout: str = ""  # the directory that `file` is relative to, unless it is the agents' repository
 
 
 def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
@@ -67,7 +68,7 @@ def named_sources(plan: Plan, known_file: str | None = None) -> Iterator[tuple[I
         else:
             name = digest(file, section, paths[item])
         seen[name] += 1
-        settings = tuple(item.alone), plan.given_format, plan.given_encoding, item.given_key
+        settings = tuple(item.alone), plan.given_format, plan.given_encoding, item.given_key, plan.checkout
         yield item, name, Source(id_of(name, seen[name]), file, title, section, heading, *settings)
 
 
@@ -100,7 +101,7 @@ def digest(*parts: str) -> str:
 
 def repository_of(path: Path) -> Path | None:
     """Return the root of the checkout that contains an absolute path."""
-    return next((directory for directory in path.parents if (directory / ".git").exists()), None)
+    return next((directory for directory in (path, *path.parents) if (directory / ".git").exists()), None)
 
 
 def _without_key(item: Item) -> str:

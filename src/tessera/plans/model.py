@@ -78,3 +78,4 @@ class Plan:
     text: str = field(default="", repr=False)
     given_format: str | None = None
     given_encoding: str | None = None
+    checkout: str = ""  # the root of the plan's repository, if the agents work on a different one

@@ -12,7 +12,7 @@ from tessera.cli.common import options
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.safe_text import visible
 from tessera.library import Tessera
-from tessera.plans import preview, reading, storing, tasks
+from tessera.plans import identity, preview, reading, storing, tasks
 from tessera.plans.model import Remark
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
@@ -24,9 +24,19 @@ class PlanFile:
     """A validated plan file (a to-do list), and the tasks that it would add to one queue."""
 
     def __init__(
-        self, path: Path, queue: str, format: str | None, encoding: str | None, *, sequential: bool
+        self,
+        path: Path,
+        queue: str,
+        format: str | None,
+        encoding: str | None,
+        *,
+        sequential: bool,
+        checkout: Checkout | None = None,
     ) -> None:
-        """Read the plan at `path`. If it is invalid, raise `InvalidRequest` with the line number."""
+        """Read the plan at `path`. If it is invalid, raise `InvalidRequest` with the line number.
+
+        `checkout` is the repository that the agents work on. The plan may be in a different one.
+        """
         self._path = path
         self._queue = queue
         self._flags = [
@@ -36,6 +46,9 @@ class PlanFile:
         ]
         self._plan = reading.read(path, format, encoding)
         self._plan.is_sequential |= sequential
+        root = identity.repository_of(path.resolve())
+        if checkout is not None and root is not None and root not in checkout.directories():
+            self._plan.checkout = str(root)
         self.tasks = tasks.of(self._plan, queue)
 
     def arguments(self) -> list[str]:

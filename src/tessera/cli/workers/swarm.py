@@ -94,7 +94,7 @@ def up(
         return
     checkout = Checkout(Path.cwd())
     swarm = config.read(checkout.root / config.FILE)
-    plan = None if tasks is None else read_plan(tasks, swarm.queues[0])
+    plan = None if tasks is None else read_plan(tasks, swarm.queues[0], checkout=checkout)
     listed = plan.tasks if plan else []
     validation.require_agents_for(listed, swarm)
     env = {**os.environ, **store_environment(url, key_file)}

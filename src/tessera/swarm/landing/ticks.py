@@ -137,7 +137,7 @@ class Ticks:
         return source if source is not None and source.file else None
 
     def _file(self, source: Source) -> Path:
-        return Path(os.path.realpath(self._repository.root / source.file))
+        return Path(os.path.realpath(self._repository.root / source.checkout / source.file))
 
     def _entry(self, commit: str, file: Path) -> tuple[str, str, str] | None:
         """Return the mode, blob and name that a file has in a commit, or None if it is not there."""
