@@ -103,7 +103,7 @@ def _edit(model: Model, task: Task, values: dict[str, Any]) -> bool:
     if start and end and end <= start and (start, end) != (task.not_before, task.cancel_at):
         return False
     if new["queue"] != task.queue:
-        if task.unique and model.key_holder(new["queue"], task.unique.key):
+        if model.holds_key(task) and model.key_holder(new["queue"], task.unique.key):
             return False
         task.former_queues.add(task.queue)
         model.reach("a task with resources moves to another queue", task.uses or task.alone)
@@ -141,6 +141,9 @@ def _undo_edit(model: Model, task: Task, change_id: str) -> bool:
     if not all(each.undone for each in later) and not (listed and vars(task) | before_later == vars(task)):
         return False
     edit.undone = _edit(model, task, edit.previous)
-    if edit.undone and edit.was_damaged is not None:
-        task.damaged = edit.was_damaged
+    if edit.undone:
+        for ignored in later:
+            ignored.undone = True
+        if edit.was_damaged is not None:
+            task.damaged = edit.was_damaged
     return edit.undone
