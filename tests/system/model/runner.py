@@ -243,7 +243,8 @@ class Runner:
 
     def set_clock(self, seconds: int) -> None:
         """Step the wall clock, but not back past a schedule: which slots then repeat is unspecified."""
-        if seconds > 0 or not self.model.schedules:
+        has_schedules = self.model.schedules or (self.saved and self.saved[1].schedules)
+        if seconds > 0 or not has_schedules:
             self.world.now_us += seconds * SECOND
             self.pass_time(0)
 
