@@ -96,3 +96,18 @@ def test_overlap_is_detected_past_cancelled_and_requeued_runs(bench: Bench) -> N
     assert bench.task(bench.client.requeue_tasks(between[:1]).requeued[between[0]]).depends_on == [first]
     bench.client.remove_schedule(name)
     audit(bench)
+
+
+def test_overlap_is_detected_past_a_run_that_was_requeued_and_then_cancelled(bench: Bench) -> None:
+    """A requeued run has a new id, but still belongs to its schedule."""
+    queue, name = bench.queue(), bench.name()
+    bench.client.define_schedule(name, task={"queue": queue, "kind": "k", "brief": {}}, cron="0 0 29 2 *")
+    first, second = (bench.client.run_schedule(name) for _ in range(2))
+    bench.client.cancel_tasks([second], "a mistake")
+    again = bench.client.requeue_tasks([second]).requeued[second]
+    third = bench.client.run_schedule(name)
+    assert bench.task(third).depends_on == [again]
+    bench.client.cancel_tasks([again, third], "not needed")
+    assert bench.task(bench.client.run_schedule(name)).depends_on == [first]
+    bench.client.remove_schedule(name)
+    audit(bench)

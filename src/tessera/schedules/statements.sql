@@ -68,17 +68,19 @@ delete from schedules where name = :name and revision = :revision;
 
 -- name: unfinished_of_schedules
 -- row: ScheduleTask
--- List the unfinished tasks that each schedule's next task would overlap, oldest first. These are its last task and
--- that task's successors. If a task was cancelled, the one it waited for counts too. `schedules` is a JSON array of
--- [name, last task id].
-with recursive earlier (name, serial, state, task_id) as (
-  select j.value ->> 0, t.serial, t.state, t.task_id
+-- Find the unfinished task that each schedule's next task would overlap. The search starts at the schedule's last
+-- task and follows its requeues. If the last of those was cancelled, it continues with the task that it waited for,
+-- but only if the schedule created it (`scheduled`) and it did not merely hold the unique key. A requeued task has a
+-- new id, so the search goes back to the original to learn that. `schedules` is a JSON array of [name, last task id].
+with recursive found (name, serial, state, task_id, requeued_from, scheduled) as (
+  select j.value ->> 0, t.serial, t.state, t.task_id, t.requeued_from, instr(t.task_id, (j.value ->> 0) || ':') = 1
   from json_each(:schedules) j cross join tasks t on t.task_id = j.value ->> 1
-  union select x.name, t.serial, t.state, t.task_id
-  from earlier x cross join task_deps d on d.dependent = x.serial cross join tasks t on t.serial = d.dependency
-  where x.state = 5 and substr(x.task_id, 1, length(x.name) + 1) = x.name || ':'
-), later (name, serial, state, task_id) as (
-  select x.name, x.serial, x.state, x.task_id from earlier x
-  union select l.name, t.serial, t.state, t.task_id from later l cross join tasks t on t.requeued_from = l.serial
+  union select f.name, t.serial, t.state, t.task_id, t.requeued_from, f.scheduled
+  from found f cross join tasks t on t.requeued_from = f.serial
+  union select f.name, t.serial, t.state, t.task_id, t.requeued_from, instr(t.task_id, f.name || ':') = 1
+  from found f cross join tasks t on t.serial = f.requeued_from where not f.scheduled
+  union select f.name, t.serial, t.state, t.task_id, t.requeued_from, instr(t.task_id, f.name || ':') = 1
+  from found f cross join task_deps d on d.dependent = f.serial cross join tasks t on t.serial = d.dependency
+  where f.state = 5 and f.scheduled and not exists (select 1 from tasks r where r.requeued_from = f.serial)
 )
-select l.name, l.task_id from later l where l.state < 3 order by l.serial;
+select f.name, f.task_id from found f where f.state < 3 order by f.serial;

@@ -28,17 +28,19 @@ from (
 
 -- name: unfinished_of_schedules
 -- row: ScheduleTask
--- List the unfinished tasks that each schedule's next task would overlap, oldest first. These are its last task and
--- that task's successors. If a task was cancelled, the one it waited for counts too. `schedules` is a JSON array of
--- [name, last task id].
-with recursive earlier (name, serial, state, task_id) as (
-  select j.value ->> 0, t.serial, t.state, t.task_id
-  from json_array_elements(cast(:schedules as json)) j (value) cross join tasks t on t.task_id = j.value ->> 1
-  union select x.name, t.serial, t.state, t.task_id
-  from earlier x cross join task_deps d on d.dependent = x.serial cross join tasks t on t.serial = d.dependency
-  where x.state = 5 and substr(x.task_id, 1, length(x.name) + 1) = x.name || ':'
-), later (name, serial, state, task_id) as (
-  select x.name, x.serial, x.state, x.task_id from earlier x
-  union select l.name, t.serial, t.state, t.task_id from later l cross join tasks t on t.requeued_from = l.serial
+-- Find the unfinished task that each schedule's next task would overlap. The search starts at the schedule's last
+-- task and follows its requeues. If the last of those was cancelled, it continues with the task that it waited for,
+-- but only if the schedule created it (`scheduled`) and it did not merely hold the unique key. A requeued task has a
+-- new id, so the search goes back to the original to learn that. `schedules` is a JSON array of [name, last task id].
+with recursive found (name, serial, state, task_id, requeued_from, scheduled) as (
+  select j.value ->> 0, t.serial, t.state, t.task_id, t.requeued_from, starts_with(t.task_id, (j.value ->> 0) || ':')
+  from json_array_elements(cast(:schedules as json)) j (value) join tasks t on t.task_id = j.value ->> 1
+  union select f.name, t.serial, t.state, t.task_id, t.requeued_from, n.scheduled or starts_with(t.task_id, f.name || ':')
+  from found f join lateral (
+    select r.serial, f.scheduled from tasks r where r.requeued_from = f.serial
+    union all select f.requeued_from, false where not f.scheduled
+    union all select d.dependency, false from task_deps d where d.dependent = f.serial
+      and f.state = 5 and f.scheduled and not exists (select 1 from tasks r where r.requeued_from = f.serial)
+  ) n on true join tasks t on t.serial = n.serial
 )
-select l.name, l.task_id from later l where l.state < 3 order by l.serial;
+select f.name, f.task_id from found f where f.state < 3 order by f.serial;
