@@ -1,0 +1,164 @@
+"""Find what a step changed in a value, and make the same changes on a replay.
+
+A patch is `[path, operation, *operands]`. The path leads to a container or object through the value as it was
+when the step was called. Operands are absolute, so a patch that is applied twice has no further effect.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Container, Iterator
+from types import CellType
+from typing import Any
+
+from tessera.core.plain_json import fields_of
+from tessera.durable.inputs.lifetimes import Lifetimes
+from tessera.durable.inputs.objects import CREDENTIAL, SCALARS, is_array, is_own_class, members_of
+from tessera.durable.inputs.snapshot import Snapshot, hash_of
+
+
+def find(snapshot: Snapshot, lifetimes: Lifetimes, seen: set[int]) -> Iterator[list[Any]]:
+    """Yield patches for the changes since `snapshot`, outer objects first. `seen` holds visited ids."""
+    before = dict(snapshot.before)
+    for containers, copies in snapshot.plain.values():
+        if not _are_equal(containers, copies):
+            before.update(zip(map(id, containers), copies, strict=True))
+    queue: list[tuple[Any, list[Any], bool]] = [(snapshot.value, [], False)]
+    for value, path, in_object in queue:
+        if id(value) not in before or id(value) in seen or id(value) in lifetimes.older:
+            continue
+        seen.add(id(value))
+        old = before[id(value)]
+        is_object = isinstance(old, dict) and not isinstance(value, dict | CellType)
+        may_be_client = in_object or (is_object and (bool(snapshot.objects) or fields_of(value) is None))
+        for change in _changes(value, old):
+            if not (may_be_client and _is_internal(path, change, lifetimes)):
+                yield [path, *change]
+        if isinstance(old, dict | list | tuple):
+            members = old.items() if isinstance(old, dict) else enumerate(old)
+            queue += [(item, [*path, key], may_be_client) for key, item in members if id(item) in before]
+
+
+def apply(snapshot: Snapshot, patches: list[list[Any]], older: Container[int]) -> None:
+    """Apply patches from `find` in place, except to objects whose id is in `older`."""
+    before = dict(snapshot.before)
+    for containers, copies in snapshot.plain.values():
+        before.update(zip(map(id, containers), copies, strict=True))
+    for path, operation, *operands in reversed(patches):
+        trail = [snapshot.value]
+        try:
+            for key in path:
+                trail.append((before.get(id(trail[-1])) or members_of(trail[-1]))[key])
+        except LookupError:  # a concurrent step added this object, and its own patch has the whole of it
+            continue
+        if not any(id(each) in older for each in trail):
+            _OPERATIONS[operation](trail[-1], before.get(id(trail[-1]), ()), *operands)
+
+
+def _changes(value: Any, old: Any) -> Iterator[list[Any]]:
+    if is_array(value):
+        if Snapshot(value).outline != old:
+            yield ["array", value]
+        return
+    new = members_of(value)
+    if isinstance(new, dict):
+        changed = {key: item for key, item in new.items() if key not in old or not _is_same(old[key], item)}
+        # Patches are applied last to first, and new keys must keep their order.
+        yield from (["set", key, item] for key, item in reversed(changed.items()))
+        yield from (["delete", key] for key in old if key not in new)
+    elif isinstance(new, set):
+        if new != old:
+            yield ["members", list(new - old), list(old - new)]
+    else:
+        moved = [index for index, same in enumerate(map(_is_same, old, new)) if not same]
+        if len(old) == len(new) and not {id(old[i]) for i in moved} & {id(new[i]) for i in moved}:
+            yield from (["set", index, new[index]] for index in moved)
+        else:
+            start = min(len(old), len(new), *moved[:1])
+            yield ["tail", start, new[start:]]
+
+
+def _is_internal(path: list[Any], change: list[Any], lifetimes: Lifetimes) -> bool:
+    """Return True if a change stores a credential, or a library's object such as a connection."""
+    names = [*path, change[1], *(change[-1] if isinstance(change[-1], dict) else ())]
+    return any(isinstance(name, str) and CREDENTIAL.search(name) for name in names) or not all(
+        is_own_class(each.__class__, lifetimes.package) for each in Snapshot(change, lifetimes).objects
+    )
+
+
+def _set(target: Any, _old: Any, key: Any, item: Any) -> None:
+    if isinstance(target, dict | list | deque | bytearray):
+        is_present = key in target if isinstance(target, dict) else key < len(target)
+        if not _is_copy(target[key], item) if is_present else isinstance(target, dict):
+            target[key] = item
+    elif key not in (members := members_of(target)) or not _is_copy(members[key], item):
+        if key in getattr(type(target), "model_fields", ()):  # assigning would run its validators again
+            vars(target)[key] = item
+            target.model_fields_set.add(key)
+        else:
+            setattr(target, key, item)
+
+
+def _delete(target: Any, _old: Any, key: Any) -> None:
+    if isinstance(target, dict):
+        target.pop(key, None)
+    elif key in members_of(target):
+        delattr(target, key)
+
+
+def _members(target: Any, _old: Any, added: list[Any], removed: list[Any]) -> None:
+    target.difference_update(removed)
+    target.update(added)
+
+
+def _tail(target: Any, old: Any, start: int, items: list[Any]) -> None:
+    """Replace a list's items from `start`. Keep equal items, and those that another branch has appended."""
+    current = [(_key(item), item) for item in reversed([target.pop() for _ in range(start, len(target))])]
+    available: defaultdict[str, deque[Any]] = defaultdict(deque)
+    for key, item in current:
+        available[key].append(item)
+    keys = list(map(_key, items))
+    target.extend(
+        available[k].popleft() if available[k] else item for k, item in zip(keys, items, strict=True)
+    )
+    known = Counter(keys) | Counter(map(_key, old[start:]))
+    for key, item in current:
+        known[key] -= 1
+        if known[key] < 0:
+            target.append(item)
+
+
+def _array(target: Any, _old: Any, new: Any) -> None:
+    if type(target).__name__ == "ndarray":
+        target[...] = new
+    else:  # data frames have no public method that replaces their rows and columns in place
+        target.__init__(new)
+
+
+def _key(value: object) -> str:
+    return hash_of(Snapshot(value, _NO_RUN).outline)
+
+
+def _is_copy(one: object, other: object) -> bool:
+    return type(one) is type(other) and _key(one) == _key(other) and not Snapshot(one).objects
+
+
+def _is_same(one: object, other: object) -> bool:
+    return one is other or (type(one) is type(other) and type(one) in SCALARS and one == other)
+
+
+def _are_equal(containers: list[Any], copies: list[Any]) -> bool:
+    try:
+        return containers == copies
+    except Exception:  # the step has stored something like an array, which compares item by item
+        return False
+
+
+_NO_RUN = Lifetimes(None)
+_OPERATIONS: dict[str, Any] = {
+    "set": _set,
+    "delete": _delete,
+    "members": _members,
+    "tail": _tail,
+    "array": _array,
+}

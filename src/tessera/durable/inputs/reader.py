@@ -1,0 +1,228 @@
+"""Collect the inputs of a step: its arguments, and what its function has captured."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import re
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property, partial
+from itertools import islice
+from types import BuiltinMethodType, FrameType, FunctionType, MethodType, MethodWrapperType, ModuleType
+from typing import Any, Final
+
+from tessera.durable.inputs.comparison import Inputs, Surroundings
+from tessera.durable.inputs.lifetimes import Lifetimes, encloses, names_in, run_frames
+from tessera.durable.inputs.objects import CREDENTIAL, SCALARS, cells_of, is_own_module, members_of
+from tessera.durable.inputs.snapshot import Snapshot, hash_of, is_simple, name_of, without_defaults
+
+FUNCTIONS_MAX: Final = 32
+TRAITS_PER_OBJECT_MAX: Final = 32
+_TIMESTAMP: Final = re.compile(r"_at$|time(stamp)?$|started|created|deadline")
+_log = logging.getLogger("tessera.worker")
+
+
+class InputReader:
+    """Reads the inputs of the steps of one run. Create it before the task function is called.
+
+    Safe to use from several threads: its state changes only by single dict and set operations.
+    """
+
+    def __init__(self, task_function: Callable[..., Any]) -> None:
+        self._lifetimes = Lifetimes(task_function)
+        self._first_calls: dict[tuple[str, str], tuple[dict[str, Any], dict[str, str], set[str]]] = {}
+        self._branches: dict[int, int] = {}
+
+    def of_step(self, name: str, function: partial[Any]) -> Inputs:
+        """Return the inputs of a step. The code that calls the step must be on the stack."""
+        target = function.func
+        explicit = {f"argument {number}": value for number, value in enumerate(function.args, 1)}
+        for keyword in sorted(function.keywords):
+            explicit[f"argument `{keyword}`"] = function.keywords[keyword]
+        explicit["the function"] = name_of(target)
+        is_bare = type(target) is FunctionType and not target.__closure__ and not _defaults(target)
+        if is_bare and all(map(is_simple, explicit.values())):
+            return Inputs(explicit)
+        call = _Call(self._lifetimes, target)
+        for label, value in explicit.items():
+            if not is_simple(value):
+                explicit[label] = call.add_argument(label, value)
+                if self._branches.setdefault(id(value), _branch()) != _branch():
+                    call.around.shared.add(label)
+        inputs = Inputs(explicit, call.complete())
+        if call.around.traits:
+            self._compare_with_first((name, inputs.digest), call)
+        return inputs
+
+    def _compare_with_first(self, key: tuple[str, str], call: _Call) -> None:
+        """Note the traits in which different objects vary among calls that look the same otherwise."""
+        around = call.around
+        owners, traits, telling = self._first_calls.setdefault(key, (call.owners, around.traits, set()))
+        for label, value in around.traits.items():
+            root = label.partition(".")[0]
+            if traits.get(label, value) != value and owners[root] is not call.owners[root]:
+                telling.add(label)
+        telling |= around.telling
+        around.telling = telling
+
+
+class _Call:
+    """Builds the `Surroundings` of one step."""
+
+    def __init__(self, lifetimes: Lifetimes, function: object) -> None:
+        self.around = Surroundings(lifetimes)
+        self.owners: dict[str, Any] = {}  # the objects and closure cells that have traits
+        self._soft: dict[str, Any] = {}
+        self._lifetimes, self._functions = lifetimes, [function]
+
+    def add_argument(self, label: str, value: object) -> Any:
+        snapshot = self._watch(label, value, is_explicit=True)
+        if snapshot.objects or id(value) in self._lifetimes.oversized:
+            self._soft[label] = self.owners[label] = value
+        return snapshot.outline
+
+    def complete(self) -> Surroundings:
+        seen: dict[int, object] = {}
+        for function in islice(self._functions, FUNCTIONS_MAX):  # the list grows
+            if id(function) not in seen:
+                seen[id(function)] = function
+                with suppress(Exception):  # looking at an arbitrary object can raise anything
+                    self._add_callable(function)
+        around, values = self.around, _trait_values(self._soft, self._lifetimes)
+        if values:
+            around.traits = _traits(self._soft, self._lifetimes)
+            around.read_traits = partial(_traits, self._soft, self._lifetimes)
+            items = {id(f.f_locals.get(name)) for f in self._frames for name in names_in(f.f_code).looped}
+            for label, value in values.items():
+                owner = self.owners[label.partition(".")[0]]
+                is_built_from_item = id(value) in items and id(owner) not in self._lifetimes.older
+                if value is not None and (id(owner) in items or is_built_from_item):
+                    around.telling.add(label)
+        return around
+
+    @cached_property
+    def _frames(self) -> list[FrameType]:
+        return run_frames()
+
+    def _add_callable(self, function: Any) -> None:
+        if isinstance(function, FunctionType):
+            if hasattr(function, "__wrapped__"):
+                self._functions.append(function.__wrapped__)
+            if is_own_module(function.__globals__.get("__name__"), self._lifetimes.package):
+                self._add_closure(function)
+        elif isinstance(function, MethodType | BuiltinMethodType | MethodWrapperType):
+            if not isinstance(function.__self__, ModuleType | None):
+                self._add("self", function.__self__, function.__self__, is_local=True)
+        elif function is self._functions[0]:
+            self._add("self", function, function, is_local=True)
+
+    def _add_closure(self, function: FunctionType) -> None:
+        code, task, older = function.__code__, self._lifetimes.code, self._lifetimes.older
+        scopes = [task, *(frame.f_code for frame in self._frames)] if id(function) not in older else []
+        outer = [scope for scope in scopes if scope and encloses(scope, code)]
+        # Unlike a factory's variables, those of a function around the task are the same for all its steps.
+        home = code.co_qualname.rpartition(".")[0]
+        is_near_task = bool(outer) or (task is not None and task.co_qualname.startswith(f"{home}."))
+        for name, cell in cells_of(function).items():
+            if is_near_task and id(cell) in older:
+                continue
+            is_local = any(name not in scope.co_freevars for scope in outer)
+            for value in gc.get_referents(cell):  # none if the variable is not assigned yet
+                if is_local or id(value) not in older or id(cell) not in older:
+                    self._add(name, value, cell, is_local=is_local)
+            if name in names_in(code).assigned:
+                self._watch(self._unused(f"*{name}"), cell)
+        for name, value in _defaults(function).items() if outer or not is_near_task else ():
+            self._add(name, value, function, is_local=bool(outer))
+
+    def _add(self, name: str, value: Any, holder: object, *, is_local: bool) -> None:
+        is_scalar = type(value) in SCALARS
+        if type(value).__module__.startswith("tessera.durable") or (is_scalar and _is_key(name)):
+            return
+        snapshot = self._watch(label := self._unused(name), value)
+        if is_data := is_local and not snapshot.objects and snapshot.is_complete:
+            self.around.captured[label] = snapshot.outline
+        # Data that the step changes is compared only by the traits that it leaves alone.
+        if not is_data or snapshot.classes or isinstance(value, dict):
+            self._soft[label], self.owners[label] = value, holder if is_scalar else value
+
+    def _watch(self, label: str, value: object, *, is_explicit: bool = False) -> Snapshot:
+        snapshot = self.around.watched[label] = Snapshot(value, self._lifetimes, is_explicit=is_explicit)
+        self._functions += filter(callable, snapshot.objects)
+        if not snapshot.is_complete and id(value) not in self._lifetimes.oversized:
+            self._lifetimes.oversized[id(value)] = value
+            _log.warning(
+                "A step uses %r, which is too large to check. A replay will not repeat changes that the "
+                "step makes inside it. Pass the step only the data that it needs",
+                label,
+            )
+        return snapshot
+
+    def _unused(self, label: str) -> str:
+        return self._unused(f"{label}'") if label in self.around.watched else label
+
+
+def _traits(soft: dict[str, Any], lifetimes: Lifetimes) -> dict[str, str]:
+    return {
+        label: hash_of(
+            Snapshot(value, lifetimes, is_explicit=False).outline,
+            lambda node: node.fields if node.defaulted is None else without_defaults(node),
+        )[:10]
+        for label, value in _trait_values(soft, lifetimes).items()
+    }
+
+
+def _trait_values(soft: dict[str, Any], lifetimes: Lifetimes) -> dict[str, Any]:
+    """Return the values that may identify the objects in `soft`, leaving out those likely to change."""
+    found: dict[str, Any] = {}
+    for label, value in soft.items():
+        is_older = id(value) in lifetimes.older
+        with suppress(Exception):  # looking at an arbitrary object can raise anything
+            if isinstance(value, type | FunctionType):
+                found[label] = value.__name__
+            elif is_older and id(value) in lifetimes.names:
+                found[label] = lifetimes.names[id(value)]
+            elif type(value).__module__.startswith(("tessera.durable", "unittest.mock")):
+                continue
+            elif not (members := value if type(value) is dict else members_of(value)):
+                found[label] = value
+            elif isinstance(members, dict):
+                is_open = not is_older and (
+                    members is value or is_own_module(type(value).__module__, lifetimes.package)
+                )
+                for name, item in islice(members.items(), TRAITS_PER_OBJECT_MAX):
+                    is_stable = type(name) is str and not (CREDENTIAL.search(name) or _TIMESTAMP.search(name))
+                    if is_stable and (
+                        is_open or type(item) is str or (is_older and type(item) in (int, float))
+                    ):
+                        # A dict's keys are data, which must not be recorded.
+                        key = f"#{hash_of(name)[:6]}" if isinstance(value, dict) else name
+                        found[f"{label}.{key}"] = item
+            else:
+                found[label] = list(value) if isinstance(value, tuple) else value
+    return found
+
+
+def _is_key(name: str) -> bool:
+    """Return True if a variable is named like a credential. A `token` may as well be a word or a cursor."""
+    return bool(CREDENTIAL.search(name)) and not re.fullmatch(r"(\w*(page|next)_)?token", name)
+
+
+def _defaults(function: FunctionType) -> dict[str, Any]:
+    """Return the default arguments of a nested function. Those of other functions are part of the code."""
+    code = function.__code__
+    if "<" not in code.co_qualname:
+        return {}
+    names = reversed(code.co_varnames[: code.co_argcount])
+    return dict(zip(names, reversed(function.__defaults__ or ()), strict=False)) | (
+        function.__kwdefaults__ or {}
+    )
+
+
+def _branch() -> int:
+    with suppress(RuntimeError):
+        return id(asyncio.current_task())
+    return threading.get_ident()

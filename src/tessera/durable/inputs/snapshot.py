@@ -1,0 +1,221 @@
+"""Capture a value as it is now, to hash it and to find out later what has changed in it."""
+
+from __future__ import annotations
+
+import gc
+import hashlib
+import inspect
+import math
+from collections import ChainMap, UserDict, deque
+from collections.abc import Callable, Mapping, Set
+from contextlib import suppress
+from enum import Enum
+from fractions import Fraction
+from functools import partial
+from types import CellType, MappingProxyType
+from typing import Any, Final
+
+from msgspec import Raw, msgpack
+
+from tessera.core.plain_json import InvalidValue, fields_of, plain_json
+from tessera.durable.inputs.lifetimes import Lifetimes
+from tessera.durable.inputs.objects import (
+    CREDENTIAL,
+    GENERATED,
+    SCALARS,
+    defaults_of,
+    is_array,
+    is_own_class,
+    members_of,
+)
+
+# Data in explicit arguments is always read completely. This bounds everything else.
+READ_VALUES_MAX: Final = 20_000
+_BYTES_PER_VALUE: Final = 500  # bulk data that takes as long to hash as one value takes to visit
+_PLAIN: Final = SCALARS | {dict, list, tuple}
+_encode: Final = msgpack.Encoder(order="deterministic").encode
+
+
+class Node:
+    """An object in an outline.
+
+    Attributes:
+        name: The name of its class.
+        fields: The outlines of its fields or attributes.
+        defaulted: The fields that have their default. None unless it is a dataclass, struct or model.
+    """
+
+    def __init__(self, name: str, fields: dict[str, Any], defaulted: set[str] | None = None) -> None:
+        self.name, self.fields, self.defaulted = name, fields, defaulted
+
+
+def hash_of(outline: Any, view: Callable[[Node], Any] = lambda node: [node.name, node.fields]) -> str:
+    """Return a 128-bit hash of an outline. `view` selects what counts of each object."""
+    return hashlib.sha256(msgpack.encode(outline, enc_hook=view, order="deterministic")).hexdigest()[:32]
+
+
+def name_of(function: object) -> str:
+    """Return the name of a function, or of a callable object's class."""
+    name = getattr(function, "__name__", None)
+    return name if isinstance(name, str) else type(function).__name__
+
+
+def is_simple(value: Any) -> bool:
+    """Return True for the most common values that are their own outline."""
+    kind = type(value)
+    return value.isascii() if kind is str else value.bit_length() < 64 if kind is int else kind in SCALARS
+
+
+class Snapshot:
+    """The state of a value at one moment.
+
+    Attributes:
+        outline: A copy for `hash_of`, which is the same in every process.
+        before: A shallow copy of each container and object in the value, by id.
+        plain: For each part that is only lists, dicts and scalars, by id: its containers and their copies.
+        classes: The name and the field names of each dataclass, struct or model in the value.
+        objects: Whatever in the value is not data, such as functions and clients.
+        is_complete: False if the value was too large to read.
+    """
+
+    def __init__(self, value: Any, lifetimes: Lifetimes | None = None, *, is_explicit: bool = True) -> None:
+        self.value = value
+        self.before: dict[int, Any] = {}
+        self.plain: dict[int, tuple[list[Any], list[Any]]] = {}
+        self.classes: set[tuple[str, ...]] = set()
+        self.objects: list[Any] = []
+        self._lifetimes = lifetimes
+        self._outer: set[int] = set()
+        self._budget = 1 if lifetimes and id(value) in lifetimes.oversized else READ_VALUES_MAX
+        self.outline = self._read(value, is_explicit)
+        self.is_complete = self._budget >= 0
+
+    def _read(self, value: Any, is_explicit: bool) -> Any:
+        if is_simple(value):
+            return value
+        is_older = self._lifetimes is not None and id(value) in self._lifetimes.older
+        if id(value) in self._outer:
+            return None
+        if is_explicit or (not is_older and self._spend(1, is_explicit)) or isinstance(value, Enum):
+            self._outer.add(id(value))
+            try:
+                return self._outline(value, is_explicit, is_older)
+            except Exception:  # looking at an arbitrary object can raise anything
+                self.before.pop(id(value), None)
+            finally:
+                self._outer.discard(id(value))
+        return self._opaque(value)
+
+    def _spend(self, values: int, is_explicit: bool) -> bool:
+        self._budget -= 0 if is_explicit else values
+        return is_explicit or self._budget >= 0
+
+    def _outline(self, value: Any, is_explicit: bool, is_older: bool) -> Any:
+        kind: Any = type(value)
+        read = partial(self._read, is_explicit=is_explicit)
+        if kind in _PLAIN and (is_explicit or self._budget) and (encoded := self._read_plain(value)):
+            self._spend(len(encoded) // _BYTES_PER_VALUE, is_explicit)
+            return Raw(encoded)
+        if isinstance(value, Enum):
+            return read(value.value)
+        if isinstance(value, str | int | complex | range | Fraction):
+            text = value if kind in (complex, range, Fraction) else plain_json(value)
+            return text if is_simple(text) else _text(text)
+        if isinstance(value, partial):
+            return read([value.func, value.args, value.keywords])
+        if is_array(value):
+            return self._read_array(value, is_explicit)
+        if kind.__module__ == "numpy" and hasattr(kind, "item"):
+            return read(value.item())
+        if (fields := fields_of(value)) is not None:
+            return self._read_record(value, fields, is_explicit)
+        if isinstance(value, list | tuple | deque | bytearray | set | dict):
+            value = self.before.setdefault(id(value), members_of(value))
+        if isinstance(value, list):
+            return list(map(read, value))
+        # Iterating over another kind of mapping may read a file or a database.
+        if isinstance(value, Mapping if is_explicit else dict | MappingProxyType | UserDict | ChainMap):
+            if all(isinstance(key, str) for key in value):
+                return {read(key): read(item) for key, item in value.items()}
+            return sorted(
+                ([read(key), read(item)] for key, item in value.items()), key=lambda p: _order(p[0])
+            )
+        if isinstance(value, Set):
+            return sorted(map(read, value), key=_order)
+        if kind is CellType or (self._lifetimes and is_own_class(kind, self._lifetimes.package)):
+            return self._opaque(value) if is_older else self._read_object(value)
+        with suppress(InvalidValue):
+            return read(plain_json(value))
+        return self._opaque(value)
+
+    def _read_plain(self, value: Any) -> bytes | None:
+        """Encode and copy nested lists and dicts of scalars, without a Python call for each item."""
+        try:
+            encoded = _encode(value)
+        except (TypeError, ValueError, OverflowError, RecursionError):
+            return None
+        containers, level = [], [value]
+        while not (kinds := set(map(type, level))) <= SCALARS:
+            if not kinds <= _PLAIN:
+                return None
+            containers += [item for item in level if type(item) not in SCALARS]
+            level = gc.get_referents(*level)
+        copies = [item if type(item) is tuple else item.copy() for item in containers]
+        self.plain[id(value)] = containers, copies
+        return encoded
+
+    def _read_record(self, value: Any, fields: dict[str, Any], is_explicit: bool) -> Node:
+        self.before[id(value)] = members = members_of(value)
+        for name in members.keys() - fields.keys():  # private attributes can be changed, but are not compared
+            self._read(members[name], False)
+        self.classes.add((type(value).__name__, *sorted(fields)))
+        defaults = defaults_of(value.__class__)
+        defaulted = {
+            name for name in fields if name in defaults and _is_default(fields[name], defaults[name])
+        }
+        outlines = {name: self._read(item, is_explicit) for name, item in fields.items()}
+        return Node(type(value).__name__, outlines, defaulted)
+
+    def _read_object(self, value: Any) -> Node:
+        self.objects.append(value)
+        self.before[id(value)] = members = members_of(value)
+        names = [name for name in members if not CREDENTIAL.search(name)]
+        return Node(type(value).__name__, {name: self._read(members[name], False) for name in names})
+
+    def _read_array(self, value: Any, is_explicit: bool) -> Any:
+        if not self._spend(math.prod(value.shape) * 8 // _BYTES_PER_VALUE, is_explicit):
+            return self._opaque(value)
+        array = value.__array__()
+        labels = [list(map(str, getattr(value, axis, ()))) for axis in ("columns", "index")]
+        items = Snapshot(array.tolist()).outline if array.dtype.hasobject else array.tobytes()
+        self.before[id(value)] = hashed = hash_of([labels, array.shape, str(array.dtype), items])
+        return hashed
+
+    def _opaque(self, value: Any) -> Any:
+        self.objects.append(value)
+        with suppress(Exception):  # a proxy can raise anything
+            if inspect.isroutine(value):
+                return {"function": name_of(value)}
+            if isinstance(value, type):
+                return Node("type", {"name": value.__name__})
+        return Node(type(value).__name__, {})
+
+
+def _text(value: object) -> str:
+    return hex(value) if isinstance(value, int) else str(value).encode(errors="backslashreplace").decode()
+
+
+def without_defaults(node: Node) -> Any:
+    """A view for `hash_of` without class names, fields at their default, and objects that are not data."""
+    omitted = node.fields if node.defaulted is None else node.defaulted
+    return {name: item for name, item in node.fields.items() if name not in omitted}
+
+
+def _order(outline: Any) -> tuple[str, str]:
+    return hash_of(outline, without_defaults), hash_of(outline)
+
+
+def _is_default(value: Any, default: Any) -> bool:
+    with suppress(Exception):  # an array compares item by item
+        return default is GENERATED or value is default or (value == default) is True
+    return False
