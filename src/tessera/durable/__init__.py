@@ -19,7 +19,8 @@ from tessera.durable.app import App
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, record_cost
 from tessera.durable.errors import ApprovalTimeout, CodeChanged
 from tessera.durable.handle import Handle
-from tessera.durable.pauses import Limit
+from tessera.durable.pauses import Limit, is_rate_limit
+from tessera.durable.stored.custom import register_codec
 from tessera.durable.task import Task
 from tessera.durable.usage import idempotency_key
 
@@ -36,5 +37,7 @@ __all__ = [
     "TaskFailed",
     "current_context",
     "idempotency_key",
+    "is_rate_limit",
     "record_cost",
+    "register_codec",
 ]

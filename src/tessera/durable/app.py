@@ -32,6 +32,7 @@ from tessera.durable.task import Task
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import Worker
+from tessera.worker.attempt import is_async
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -207,7 +208,7 @@ class App:
         *,
         at_once: int | None = None,
         per_minute: int | None = None,
-        pause_on: ExceptionClasses = (),
+        pause_on: ExceptionClasses | Callable[[Any], bool] = (),
         pause_seconds: Duration = 30,
     ) -> Limit:
         """Declare a concurrency or rate limit on a resource, across all queues and workers.
@@ -216,17 +217,19 @@ class App:
             resource: The resource's name, such as "provider:openai".
             at_once: The maximum number of running tasks that use the resource.
             per_minute: The maximum number of such tasks that start in any minute.
-            pause_on: Exception classes that mean "too many requests". If any of the app's tasks raises one,
+            pause_on: Exception classes that mean "too many requests", or a function that recognises such an
+                exception, like `tessera.durable.is_rate_limit`. If any of the app's tasks raises one,
                 even in an exception group, the resource is paused. The task runs again after the pause, and
                 no failure is counted. The pause lasts as long as the exception's `retry_after` attribute or
-                its response's Retry-After header asks, up to an hour.
+                its response asks, up to an hour. A class does not match an exhausted quota, or a Gemini
+                error for an invalid request, because waiting does not fix those.
             pause_seconds: The length of a pause if the exception specifies none.
 
         Returns:
             The limit, to pass to `@app.task(uses=...)`.
 
         Raises:
-            TypeError: `pause_on` is not an exception class or a tuple of them.
+            TypeError: `pause_on` is not an exception class, a tuple of them or a synchronous function.
             ValueError: A value is not valid, or the app already has another limit on this resource.
 
         Example:
@@ -236,13 +239,16 @@ class App:
         options.check_request(
             models.DefineSharedLimit, where, resource=resource, at_once=at_once, per_minute=per_minute
         )
-        limit = Limit(resource, at_once, per_minute, exception_classes(pause_on, "pause_on"), seconds)
+        if callable(pause_on) and not isinstance(pause_on, type) and not is_async(pause_on):
+            limit = Limit(resource, at_once, per_minute, (), seconds, pause_on)
+        else:
+            limit = Limit(resource, at_once, per_minute, exception_classes(pause_on, "pause_on"), seconds)
         if Exception in limit.pause_on:
             raise ValueError(
                 f"{where}: pause_on=Exception would retry every bug forever; pass the provider's rate limit "
                 "exception class instead"
             )
-        if limit.pause_on and resource.endswith("*"):
+        if pause_on and resource.endswith("*"):
             raise ValueError(
                 f"{where}: a limit with `pause_on` cannot use a resource pattern ending in `*`; pass the "
                 "resource's full name to app.limit"

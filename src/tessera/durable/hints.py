@@ -22,7 +22,7 @@ import msgspec
 
 from tessera.core.plain_json import InvalidValue
 
-_MAIN_MODULES: Final = ("__main__", "__mp_main__")
+MAIN_MODULES: Final = ("__main__", "__mp_main__")
 _LOCAL: Final = "<locals>."
 _PLAIN: Final = (str, int, float, bool, type(None))
 _TUPLE_ITEMS_MAX: Final = 16  # a longer tuple is described by the union of its items
@@ -127,7 +127,7 @@ def resolve(description: Any) -> Any:
     if description is None:
         return Any
     if isinstance(description, str):
-        return _find_class(description)
+        return find_class(description)
     ((form, parts),) = description.items()
     if form == "keys":
         return Keyed({key: resolve(part) for key, part in parts.items()})
@@ -175,6 +175,11 @@ def _describe_class(kind: type) -> Any:
     generic = getattr(kind, "__pydantic_generic_metadata__", None)
     if generic and generic["origin"] and all(_is_class(part) for part in generic["args"]):
         return {"generic": [_describe_class(part) for part in (generic["origin"], *generic["args"])]}
+    return class_name(kind)
+
+
+def class_name(kind: type) -> str:
+    """Return a class's name as `module:name`, by which `find_class` finds it."""
     name = f"{module_name(kind.__module__)}:{kind.__qualname__}"
     _seen_classes[name] = kind
     return name
@@ -193,14 +198,15 @@ def _either(descriptions: Iterable[Any]) -> Any:
 def module_name(name: str) -> str:
     """Return a module's importable name. For `__main__`, this is the script's module or file name."""
     module = sys.modules.get(name)
-    if name not in _MAIN_MODULES or module is None:
+    if name not in MAIN_MODULES or module is None:
         return name
     if module.__spec__ is not None:
         return module.__spec__.name
     return Path(getattr(module, "__file__", None) or name).stem
 
 
-def _find_class(description: str) -> type:
+def find_class(description: str) -> type:
+    """Find a class by its `module:name` without importing anything, or raise `InvalidValue`."""
     if (seen := _seen_classes.get(description)) is not None:
         return seen
     module_name, _, qualified_name = description.partition(":")
@@ -226,7 +232,7 @@ def _modules_called(name: str) -> Iterable[ModuleType]:
     if name in sys.modules:
         yield sys.modules[name]
     for other, module in list(sys.modules.items()):
-        is_script = other in _MAIN_MODULES and module_name(other) in (name, name.rpartition(".")[2])
+        is_script = other in MAIN_MODULES and module_name(other) in (name, name.rpartition(".")[2])
         if is_script or other.endswith(f".{name}"):
             yield module
 

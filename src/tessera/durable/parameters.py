@@ -14,7 +14,7 @@ from tessera.core.plain_json import InvalidValue
 from tessera.durable import values
 from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.hints import evaluate, underlying
-from tessera.durable.shape_builder import shape_of
+from tessera.durable.shape_builder import result_shape, shape_of
 from tessera.durable.shapes import Field, Record, Shape
 from tessera.worker.attempt import is_async
 
@@ -111,20 +111,27 @@ class Parameters:
             raise error.inside("result") from None
 
     @cached_property
+    def result_type(self) -> tuple[Any, Shape]:
+        """The function's return annotation, and its `Shape`."""
+        self.check()
+        return self._hint(self._full.return_annotation), self._shapes[1]
+
+    @cached_property
     def _shapes(self) -> tuple[Record, Shape]:
         brief = Record(dict, unknown="forbid")
         brief.fields = [
             Field(name, name, self._shape(name, each.annotation), each.default is Parameter.empty)
             for name, each in self.signature.parameters.items()
         ]
-        return brief, self._shape("result", self._full.return_annotation)
+        return brief, self._shape("result", self._full.return_annotation, result_shape)
 
-    def _shape(self, name: str, annotation: Any) -> Shape:
+    def _hint(self, annotation: Any) -> Any:
         hint = Any if annotation is Parameter.empty else evaluate(annotation, self._owner, self._namespace)
-        if getattr(hint, "_name", None) in ("NoReturn", "Never"):
-            hint = None
+        return None if getattr(hint, "_name", None) in ("NoReturn", "Never") else hint
+
+    def _shape(self, name: str, annotation: Any, build: Callable[..., Shape] = shape_of) -> Shape:
         try:
-            return shape_of(hint, self._namespace)
+            return build(self._hint(annotation), self._namespace)
         except InvalidValue as error:
             raise TypeError(
                 f"task {self._name}: {error.inside(name)}. Use plain data, a dataclass or a Pydantic model. "

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
 from msgspec import Struct
 
 from tessera.core.limits import DELAY_SECONDS_MAX, WORKER_PAUSE_SECONDS_MAX
+from tessera.durable.stored.exceptions import text_of
 from tessera.worker.outcomes import Release
 
 PAUSE_SECONDS_MIN: Final = 0.1  # a provider that asks for no pause must not cause a busy loop
+# These search an error's text, because LiteLLM passes on the provider's response only there.
+_NO_QUOTA: Final = re.compile(r"insufficient_quota|Quota exceeded for metric: \S+ limit: 0\b")
+_RETRY_DELAY: Final = re.compile(r"""retryDelay['"]: ?['"]([\d.]+)s""")
 
 ExceptionClasses = type[BaseException] | tuple[type[BaseException], ...]
 
@@ -26,6 +31,7 @@ class Limit(Struct, frozen=True):
         per_minute: The maximum number of such tasks that start in any minute.
         pause_on: Rate limit exceptions. When a task raises one, the resource is paused.
         pause_seconds: The length of a pause if the exception carries no Retry-After value.
+        pause_if: A function that recognises rate limit exceptions, if one was passed as `pause_on`.
     """
 
     resource: str
@@ -33,6 +39,47 @@ class Limit(Struct, frozen=True):
     per_minute: int | None
     pause_on: tuple[type[BaseException], ...]
     pause_seconds: float
+    pause_if: Callable[[Any], bool] | None = None
+
+
+def is_rate_limit(error: BaseException) -> bool:
+    """Recognise a rate limit error of an LLM SDK or HTTP client. Pass this to `App.limit` as `pause_on`.
+
+    Args:
+        error: The exception.
+
+    Returns:
+        True if its HTTP status is 429, unless the account has no quota left, which waiting does not fix.
+    """
+    return _status(error) == 429 and not _is_permanent(error)
+
+
+def _attribute(value: object, name: str) -> Any:
+    with suppress(Exception):  # a replayed exception raises an error for what was not recorded
+        return getattr(value, name)
+    return None
+
+
+def _status(error: BaseException) -> int:
+    owners = (error, _attribute(error, "response"))
+    found = (_attribute(owner, name) for owner in owners for name in ("status_code", "status", "code"))
+    return next((status for status in found if isinstance(status, int)), 0)
+
+
+def _is_permanent(error: BaseException) -> bool:
+    """Return True for an error that shares its class with rate limits, but does not end by waiting."""
+    if type(error).__module__.startswith("google.genai") and 400 <= _status(error) < 429:
+        return True
+    body = _attribute(error, "body") or _attribute(_attribute(error, "response"), "text")
+    return bool(_NO_QUOTA.search(f"{text_of(error)} {body}"))
+
+
+def _pauses(limit: Limit, error: BaseException) -> bool:
+    if limit.pause_if is None:
+        return isinstance(error, limit.pause_on) and not _is_permanent(error)
+    with suppress(AttributeError):  # as from `lambda error: error.code == 429`, for an unrelated error
+        return limit.pause_if(error)
+    return False
 
 
 def exception_classes(given: Any, option: str) -> tuple[type[BaseException], ...]:
@@ -57,20 +104,20 @@ def release_for(
 ) -> Release | None:
     """If `error` is a rate limit error, return a `Release` that retries the task after a pause.
 
-    A rate limit error is an exception listed in the `pause_on` of one of `limits`. For any other error,
+    A rate limit error is an exception that matches the `pause_on` of one of `limits`. For any other error,
     return None.
 
     The `Release` also pauses the matching limit's resource. If several limits match, the task's own resources
     (`uses`) decide which to pause. If the task uses none of the candidates, only the task is delayed.
     """
     errors = list(leaves(error))
-    matching = [limit for limit in limits if any(isinstance(each, limit.pause_on) for each in errors)]
+    matching = [limit for limit in limits if any(_pauses(limit, each) for each in errors)]
     if not matching:
         return None
     used = [limit for limit in matching if limit.resource in uses]
     limit = (used or matching)[0]
-    causes = [each for each in errors if isinstance(each, limit.pause_on)]
-    asked = [_retry_after(each, now_seconds) for each in causes]
+    causes = [each for each in errors if _pauses(limit, each)]
+    asked = [retry_after(each, now_seconds) for each in causes]
     seconds = max(PAUSE_SECONDS_MIN, *(limit.pause_seconds if each is None else each for each in asked))
     delay, pause = min(seconds, DELAY_SECONDS_MAX), min(seconds, WORKER_PAUSE_SECONDS_MAX)
     reason = f"rate limit ({type(causes[0]).__name__})"
@@ -80,15 +127,23 @@ def release_for(
     return Release(delay, pause, None if pauses_all else limit.resource, reason)
 
 
-def _retry_after(error: BaseException, now_seconds: float) -> float | None:
-    """Return the retry delay in seconds from an error's `retry_after` or Retry-After header, or None."""
-    headers = getattr(getattr(error, "response", None), "headers", None) or getattr(error, "headers", None)
-    items = getattr(headers, "items", dict[str, str]().items)()
-    named = {str(name).lower(): value for name, value in items}
+def retry_after(error: BaseException, now_seconds: float) -> float | None:
+    """Return the delay in seconds that an error's `retry_after`, headers or body ask for, or None."""
+    places = (
+        (error, "litellm_response_headers"),
+        (error, "headers"),
+        (_attribute(error, "response"), "headers"),
+    )
+    named = {
+        str(name).lower(): value
+        for place in places
+        for name, value in getattr(_attribute(*place), "items", tuple)()
+    }
     sources = [
-        (getattr(error, "retry_after", None), 1),
+        (_attribute(error, "retry_after"), 1),
         (named.get("retry-after-ms"), 1_000),
         (named.get("retry-after"), 1),
+        *((seconds, 1) for seconds in _RETRY_DELAY.findall(text_of(error))),
     ]
     for value, per_second in sources:
         if (number := _number(value, now_seconds)) is not None and math.isfinite(number):

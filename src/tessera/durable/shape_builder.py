@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import PurePath
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, TypeVar, get_args, get_origin
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -30,6 +31,7 @@ from tessera.durable.shapes import (
     Scalar,
     Shape,
 )
+from tessera.durable.stored.custom import has_codec
 
 ANY: Final = Shape()
 _SHAPES_CACHED_MAX: Final = 2048
@@ -46,6 +48,7 @@ _PYDANTIC_PACKAGES: Final = ("pydantic", "pydantic_core", "annotated_types")
 Variables = Mapping[Any, Any]  # the types of a generic class's type variables
 # The key includes the type's text, because unions with the same members in another order are equal.
 _shapes: dict[tuple[Any, str], Shape] = {}
+class_of: WeakKeyDictionary[Shape, type] = WeakKeyDictionary()  # the class of the values that a shape gives
 
 
 def shape_of(hint: Any, namespace: Mapping[str, Any] | None = None) -> Shape:
@@ -71,9 +74,24 @@ def shape_of(hint: Any, namespace: Mapping[str, Any] | None = None) -> Shape:
         return _Builder(namespace or {}).shape(hint, {})
 
 
+def result_shape(hint: Any, namespace: Mapping[str, Any]) -> Shape:
+    """Return the `Shape` of a task's return annotation, which may include classes that have a codec."""
+    try:
+        return shape_of(hint, namespace)
+    except InvalidValue:
+        return _Builder(namespace, codecs=True).shape(hint, {})
+
+
+class _Encoded(Shape):
+    """A class that only its codec can restore, so that no plain JSON matches it."""
+
+    def decode(self, data: Any) -> Any:
+        raise InvalidValue(f"expected {class_of[self].__name__}, got {type(data).__name__}")
+
+
 class _Builder:
-    def __init__(self, namespace: Mapping[str, Any]) -> None:
-        self._namespace = namespace
+    def __init__(self, namespace: Mapping[str, Any], *, codecs: bool = False) -> None:
+        self._namespace, self._codecs = namespace, codecs
         self._started: list[tuple[Any, Shape]] = []  # types that may refer to themselves
 
     def shape(self, hint: Any, variables: Variables) -> Shape:
@@ -101,7 +119,7 @@ class _Builder:
         if type(origin).__name__ == "TypeAliasType":
             return self._alias(hint, origin)
         if isinstance(origin, type):
-            return self._container(hint, origin, arguments) or self._class(hint, origin)
+            return self._container(hint, origin, arguments) or self._instance(hint, origin)
         return _scalar(NoneType if hint is None else hint)
 
     def _container(self, hint: Any, origin: type, arguments: tuple[Any, ...]) -> Shape | None:
@@ -118,6 +136,16 @@ class _Builder:
             Field(str(n), str(n), self.shape(part, {}), True) for n, part in enumerate(arguments)
         ]
         return record
+
+    def _instance(self, hint: Any, kind: type) -> Shape:
+        try:
+            shape = self._class(hint, kind)
+        except InvalidValue:
+            if not (self._codecs and has_codec(kind)):
+                raise
+            shape = _Encoded()
+        class_of[shape] = dict if hasattr(kind, "__required_keys__") else kind
+        return shape
 
     def _class(self, hint: Any, kind: type) -> Shape:
         if is_pydantic(kind):

@@ -6,9 +6,23 @@ import math
 from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from tessera.core.limits import MODEL_CHARS_MAX
+
+# For each API, the counts that add up to the total.
+_COUNTS: Final = {
+    "input_tokens": (
+        ["input_tokens"],
+        ["prompt_tokens"],
+        ["prompt_token_count", "tool_use_prompt_token_count"],
+    ),
+    "output_tokens": (
+        ["output_tokens"],
+        ["completion_tokens"],
+        ["candidates_token_count", "thoughts_token_count"],
+    ),
+}
 
 
 @dataclass
@@ -45,16 +59,23 @@ class Usage:
             self.fields["model"] = model
 
     def complete_from(self, response: object) -> None:
-        """Fill in missing token counts and the model's name from an OpenAI or Anthropic API response."""
-        if (usage := _part(response, "usage")) is None:
+        """Fill in missing tokens, cost and model from an OpenAI, Anthropic, Gemini or LiteLLM response."""
+        if (usage := _part(response, "usage")) is None and (
+            usage := _part(response, "usage_metadata")
+        ) is None:
             return
-        for name, alias in (("input_tokens", "prompt_tokens"), ("output_tokens", "completion_tokens")):
-            count = _part(usage, name) or _part(usage, alias)
-            if _is_count(count):
-                self.fields.setdefault(
-                    name, count + (_uncounted_input(usage) if name == "input_tokens" else 0)
-                )
-        if self.fields and isinstance(model := _part(response, "model"), str) and model:
+        for name, spellings in _COUNTS.items():
+            found = (
+                [count for part in parts if _is_count(count := _part(usage, part))] for parts in spellings
+            )
+            if totals := [sum(counts) for counts in found if counts]:
+                cached = _uncounted_input(usage) if name == "input_tokens" else 0
+                self.fields.setdefault(name, next(filter(None, totals), 0) + cached)
+        cost = _part(_part(response, "_hidden_params"), "response_cost")
+        if isinstance(cost, float) and 0 < cost < math.inf:  # LiteLLM may report 0 for an unknown price
+            self.fields.setdefault("cost_usd", float(cost))
+        model = _part(response, "model") or _part(response, "model_version")
+        if self.fields and isinstance(model, str) and model:
             self.fields.setdefault("model", model[:MODEL_CHARS_MAX])
 
 
@@ -71,7 +92,10 @@ def _is_count(value: object) -> bool:
 
 
 def _part(value: object, name: str) -> Any:
-    return value.get(name) if isinstance(value, Mapping) else getattr(value, name, None)
+    try:
+        return value.get(name) if isinstance(value, Mapping) else getattr(value, name, None)
+    except Exception:  # a property can raise anything, which must not discard the step's result
+        return None
 
 
 @dataclass

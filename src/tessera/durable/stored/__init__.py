@@ -1,0 +1,1 @@
+"""Store results and exceptions as JSON, and restore them as they were."""

@@ -1,0 +1,78 @@
+"""Store a step's result as JSON, and restore it without validating it again.
+
+SDKs build their responses without validation, and send back only the fields that were set. Validating
+recorded JSON would reject some responses and alter others, so objects are rebuilt from their attributes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import msgspec
+
+from tessera.core.plain_json import InvalidValue
+from tessera.durable.stored import changes
+from tessera.durable.stored.reader import Reader
+from tessera.durable.stored.writer import CIRCULAR, Writer
+
+
+def dump(value: Any, hint: Any = Any, *, private: bool = False) -> tuple[Any, Any, Any]:
+    """Convert a value to JSON from which `load` restores it.
+
+    Args:
+        value: The value.
+        hint: The return annotation of the function that produced it. The value need not match it.
+        private: Whether to leave credentials out of the whole value, not only out of private attributes.
+
+    Returns:
+        Readable JSON, whose key order must be kept; JSON that describes the types, or None if there is
+        nothing to describe; and the copy that `load` returns for these two.
+
+    Raises:
+        InvalidValue: The value cannot be stored.
+    """
+    kind = type(value)
+    is_simple = value is None or (kind is str and value.isascii()) or (kind is int and abs(value) < 1 << 63)
+    if is_simple and (hint is Any or hint is kind) and not private:
+        return value, None, value
+    with _as_invalid_value():
+        writer = Writer(private=private)
+        output, root = writer.write(value)
+        if writer.omissions and hint is not Any:
+            output, root = writer.validated(value, hint) or (output, root)
+        rows = msgspec.json.decode(msgspec.json.encode(list(writer.rows))) if root else []
+        copy = Reader(rows, writer.classes).read(output, root, hint)
+        fits = changes.has_type(copy, hint)
+        types = {"root": root, "rows": rows, "annotated": fits and hint is not Any}
+        return output, types if root or not fits else None, copy
+
+
+def load(output: Any, types: Any, hint: Any = Any) -> Any:
+    """Restore a value from the first two results of `dump`.
+
+    `hint` is the function's current return annotation. It finds classes that were moved or renamed. A value
+    that matched the annotation when it was recorded, but no longer does, is converted to it.
+
+    Raises:
+        InvalidValue: A class is missing, or has changed so that the value no longer fits.
+    """
+    if types is None and type(output) not in (list, dict) and (hint is Any or hint is type(output)):
+        return output
+    types = types or {"root": 0, "rows": [], "annotated": True}
+    with _as_invalid_value():
+        value = Reader(types["rows"], {}).read(output, types["root"], hint)
+        return changes.adapted(value, hint) if types["annotated"] else value
+
+
+@contextmanager
+def _as_invalid_value() -> Iterator[None]:
+    try:
+        yield
+    except InvalidValue:
+        raise
+    except RecursionError:
+        raise InvalidValue(CIRCULAR) from None
+    except Exception as error:  # a codec, a default factory or an import can raise anything
+        raise InvalidValue(f"{type(error).__name__}: {error}") from error

@@ -1,0 +1,160 @@
+"""Record a step's exception as JSON, and rebuild it so that a replay handles it in the same way."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from inspect import isfunction
+from types import MemberDescriptorType
+from typing import Any, Final
+
+import msgspec
+
+from tessera.durable import validation_errors
+from tessera.durable.hints import MAIN_MODULES
+from tessera.durable.stored import classes, codec, gaps, http_messages
+from tessera.durable.stored.credentials import is_credential, without_url_credentials
+
+_NESTING_LEVELS_MAX: Final = 6
+
+
+def text_of(error: BaseException) -> str:
+    """Return an exception's message in a form that can be stored, even if its `__str__` is broken."""
+    try:
+        return without_url_credentials(str(error).encode(errors="replace").decode())
+    except Exception:
+        return "<no message>"
+
+
+def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[str, Any]:
+    """Describe an exception as JSON: its classes, text, arguments, attributes and cause. Never raises.
+
+    `outer` holds the ids of the exceptions that contain this one.
+    """
+    outer, kind = (*outer, id(error)), type(error)
+    members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+    description: dict[str, Any] = {
+        "classes": [[base.__module__, base.__qualname__] for base in kind.__mro__[:-1]],
+        "text": text_of(error),
+        "args": None,  # this and `attributes` are what earlier releases wrote, and expect
+        "attributes": {},
+        "members": [],
+    }
+    with suppress(Exception):
+        description["members"] = [describe_error(member, outer) for member in members]
+        description["state"] = dict.fromkeys(gaps.gaps_of(kind)) | {
+            name: None if is_credential(f"_{name}", value) and name != "key" else _describe(value, outer)
+            for name, value in _attributes(error).items()
+        }
+        if isinstance(error, BaseExceptionGroup):
+            description["title"] = text_of(Exception(error.message))
+        else:
+            description["arguments"] = [_describe(value, outer) for value in error.args]
+        description["cause"] = None if error.__cause__ is None else _describe(error.__cause__, outer)
+        description["validation"] = validation_errors.describe(error)
+    return description
+
+
+def _attributes(error: BaseException) -> dict[str, Any]:
+    """Return an exception's attributes, including slots and built-in ones such as `errno`."""
+    slots = {
+        name: getattr(error, name, None)
+        for base in type(error).__mro__
+        if base not in (BaseException, BaseExceptionGroup, AttributeError)
+        for name, member in vars(base).items()
+        if isinstance(member, MemberDescriptorType) and not name.startswith("__")
+        if name not in gaps.gaps_of(type(error))
+        if getattr(error, name, None) is not None or base.__module__ != "builtins"
+    }
+    return slots | vars(error)
+
+
+def _describe(value: Any, outer: tuple[int, ...]) -> dict[str, Any] | None:
+    """Describe a part of an exception, or return None if it cannot be recorded."""
+    with suppress(Exception):
+        if isinstance(value, BaseException):
+            is_too_deep = id(value) in outer or len(outer) >= _NESTING_LEVELS_MAX
+            return None if is_too_deep else {"error": describe_error(value, outer)}
+        message = http_messages.describe(value)
+        output, types, _ = codec.dump(message or value, private=not message)
+        return {"http" if message else "value": output, "types": types}
+    return None
+
+
+def _restore(part: Any) -> Any:
+    """Restore a part of an exception, or return `UNSET` if that is not possible."""
+    with suppress(Exception):  # its class or package may no longer exist
+        if "error" in part:
+            return rebuild_error(part["error"])
+        if "http" in part:
+            return http_messages.rebuild(codec.load(part["http"], part["types"]))
+        return codec.load(part["value"], part["types"])
+    return msgspec.UNSET
+
+
+def rebuild_error(description: Mapping[str, Any]) -> BaseException:
+    """Create an exception of the recorded class, or of its closest base class that still exists.
+
+    No `__init__` runs. Reading an attribute that could not be recorded raises `NotRecorded`.
+    """
+    text = description["text"]
+    state = {name: _restore(part) for name, part in description.get("state", {}).items()}
+    missing = [name for name, value in state.items() if value is msgspec.UNSET]
+    state = description["attributes"] | {name: state[name] for name in state if name not in missing}
+    arguments = (
+        [*map(_restore, description["arguments"])] if "arguments" in description else description["args"]
+    )
+    if arguments and any(value is msgspec.UNSET for value in arguments):
+        missing, arguments = [*missing, "args"], None
+    for kind in _candidates(description["classes"]):
+        with suppress(TypeError, ValueError):  # the class cannot be created
+            error = _create(kind, description, arguments, state)
+            if missing or text_of(error) != text:
+                with suppress(TypeError):  # the class is final
+                    members = validation_errors.members(description.get("validation"))
+                    stand_in = gaps.with_gaps(kind, missing, __str__=lambda _: text, **members)
+                    error = _create(stand_in, description, arguments, state)
+            if isinstance(cause := _restore(description.get("cause")), BaseException):
+                object.__setattr__(error, "__cause__", cause)
+            return error
+    return Exception(text)
+
+
+def _candidates(names: list[list[str]]) -> Iterator[type[Exception]]:
+    """Yield the exception classes with the given modules and names, the latest definitions first."""
+    for module, name in names:
+        classes.import_owner(module, name)
+        named = [kind for kind in _subclasses(Exception) if kind.__qualname__ == name]
+        for kind in sorted(named[::-1], key=lambda kind: kind.__module__ != module):
+            if kind.__module__ == module or module in MAIN_MODULES or kind.__module__ in MAIN_MODULES:
+                yield kind
+
+
+def _create(
+    kind: Any, description: Mapping[str, Any], arguments: Any, state: dict[str, Any]
+) -> BaseException:
+    create = next(base.__new__ for base in kind.__mro__ if not isfunction(base.__new__))
+    title = description.get("title", description["text"])
+    error: BaseException
+    try:
+        error = create(kind)
+    except TypeError:  # exception groups and Pydantic's ValidationError take a title and a list
+        if issubclass(kind, OSError):  # as a second base class
+            error = OSError.__new__(kind)
+        else:
+            error = create(kind, title, list(map(rebuild_error, description["members"])))
+    BaseException.__init__(error, *(error.args or (title,) if arguments is None else arguments))
+    for name, value in state.items():
+        if isinstance(getattr(kind, name, None), MemberDescriptorType):
+            with suppress(AttributeError):  # it is read-only
+                object.__setattr__(error, name, value)
+        else:
+            vars(error)[name] = value
+    return error
+
+
+def _subclasses(base: type[Exception]) -> Iterator[type[Exception]]:
+    if not gaps.is_stand_in(base):
+        yield base
+    for kind in type.__subclasses__(base):
+        yield from _subclasses(kind)

@@ -1,0 +1,83 @@
+"""Record the requests and responses that HTTP clients attach to their exceptions, without credentials.
+
+A request keeps only its method and URL. Its headers and body can hold keys under any name.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from importlib import import_module
+from types import SimpleNamespace
+from typing import Any, Final
+
+from tessera.durable.stored.credentials import is_credential, without_url_credentials
+from tessera.durable.stored.gaps import with_gaps
+
+_PACKAGES: Final = ("httpx", "httpx2", "requests", "aiohttp", "multidict")
+_FORMS: Final = {
+    **dict.fromkeys(("Request", "PreparedRequest", "RequestInfo"), "request"),
+    **dict.fromkeys(("Response", "ClientResponse"), "response"),
+    **dict.fromkeys(("Headers", "CaseInsensitiveDict", "CIMultiDictProxy"), "headers"),
+}
+
+
+def describe(value: Any) -> dict[str, Any] | None:
+    """Describe a request, a response or headers as JSON. Return None for any other value."""
+    package, form = type(value).__module__.partition(".")[0], _FORMS.get(type(value).__name__)
+    if package not in _PACKAGES or form is None:
+        return None
+    parts: dict[str, Any] = {"package": package, "form": form}
+    if form == "request":
+        return parts | {"method": value.method, "url": without_url_credentials(str(value.url))}
+    headers = value if form == "headers" else value.headers
+    pairs = getattr(headers, "multi_items", headers.items)()
+    parts["headers"] = [[str(name), text] for name, text in pairs if not is_credential(name, text)]
+    if form == "response":
+        parts["status"] = int(value.status if package == "aiohttp" else value.status_code)
+        parts["reason"] = getattr(value, "reason_phrase", None) or getattr(value, "reason", None)
+        if isinstance(content := getattr(value, "_content", None), bytes):  # never reads a stream
+            parts |= {"content": content.decode("latin-1"), "encoding": value.encoding}
+        with suppress(RuntimeError):  # the response has no request
+            parts["request"] = describe(value.request_info if package == "aiohttp" else value.request)
+    return parts
+
+
+def rebuild(parts: dict[str, Any]) -> Any:
+    """Create the request, response or headers that `describe` described."""
+    package = parts["package"]
+    httpx = import_module("httpx2" if package == "httpx2" else "httpx")
+    if parts["form"] == "request":
+        if package == "aiohttp":
+            url = import_module("yarl").URL(parts["url"])
+            return _without_content(SimpleNamespace)(method=parts["method"], url=url, real_url=url)
+        kind = import_module("requests").PreparedRequest if package == "requests" else httpx.Request
+        request: Any = object.__new__(_without_content(kind))
+        request.method, request.url = (
+            parts["method"],
+            (str if package == "requests" else httpx.URL)(parts["url"]),
+        )
+        return request
+    headers = httpx.Headers(parts["headers"], encoding="utf-8")
+    if parts["form"] == "headers":
+        return headers
+    request = parts.get("request") and rebuild(parts["request"])
+    common = {"reason": parts["reason"], "url": request and request.url}
+    if package == "aiohttp":
+        return _without_content(SimpleNamespace)(status=parts["status"], headers=headers, **common)
+    if package == "requests":
+        response = import_module("requests").Response()
+        vars(response).update(common, status_code=parts["status"], request=request)
+        response.headers.update(parts["headers"])
+    else:
+        extensions = {"reason_phrase": (parts["reason"] or "").encode()}
+        response = httpx.Response(parts["status"], request=request, extensions=extensions)
+        response.headers = headers  # set last, because the content is already decompressed
+    del response._content
+    if "content" in parts:
+        response._content, response.encoding = parts["content"].encode("latin-1"), parts["encoding"]
+    return response
+
+
+def _without_content(kind: type) -> Any:
+    """Return a subclass whose headers and body raise `NotRecorded` unless they are set."""
+    return with_gaps(kind, ("content", "body", "text", "json", "read", "headers"))

@@ -1,0 +1,262 @@
+"""Split a value into readable JSON and a table of what that JSON cannot express.
+
+Each row of the table is a form followed by its details, and refers to other rows by number. Numbers start
+at 1, and 0 means plain JSON. Equal rows are shared, so a long list of similar objects needs only a few.
+`reader.py` has one method for each form.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import AsyncIterable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from enum import Enum, Flag
+from math import isfinite
+from typing import Any, Final
+
+import msgspec
+
+from tessera.core.plain_json import InvalidValue
+from tessera.durable import values
+from tessera.durable.shape_builder import shape_of
+from tessera.durable.stored import classes, custom, objects
+from tessera.durable.stored.credentials import is_credential, without_url_credentials
+
+Written = tuple[Any, int]  # JSON, and the number of its row
+CIRCULAR: Final = "nested too deeply, or contains a circular reference"
+_INTEGER_BITS_MAX: Final = 14_000  # Python refuses to parse more than 4,300 digits
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+BASES: Final[dict[type, Any]] = {
+    **{str: str.__str__, int: int.__int__, float: float.__float__},
+    **{kind: kind for kind in (bytes, list, tuple, set, frozenset, dict)},
+}
+
+
+class Writer:
+    """Writes one value.
+
+    Attributes:
+        rows: The table, with each row's number.
+        classes: The class of each `class` row, by its number.
+        omissions: The number of private values that were left out, because they are not data.
+    """
+
+    def __init__(self, *, private: bool = False) -> None:
+        """Create a writer. With `private`, credentials are left out of the whole value."""
+        self.rows: dict[tuple[Any, ...], int] = {}
+        self.classes: dict[int, Any] = {}
+        self.omissions = 0
+        self._private = private
+        self._numbers: dict[type, int] = {}
+        self._enclosing: set[int] = set()
+
+    def write(self, value: Any) -> Written:
+        """Return a value's JSON and row number, or raise `InvalidValue`."""
+        kind = type(value)
+        if kind is str:
+            value = without_url_credentials(value) if self._private else value
+            if value.isascii() or not _SURROGATE.search(value):
+                return value, 0
+            codes = map(ord, re.findall("[\ud800-\udfff\ufffd]", value))
+            return _SURROGATE.sub("\ufffd", value), self.row("text", *codes)
+        if value is None or kind is bool or (kind is float and isfinite(value)):
+            return value, 0
+        if kind is int and value.bit_length() <= _INTEGER_BITS_MAX:
+            return value, 0
+        if id(value) in self._enclosing:
+            raise InvalidValue(CIRCULAR)
+        self._enclosing.add(id(value))
+        try:
+            return (self._list if kind is list else self._dict if kind is dict else self._instance)(value)
+        finally:
+            self._enclosing.remove(id(value))
+
+    def row(self, *row: Any) -> int:
+        """Add a row to the table unless it is already there, and return its number."""
+        return self.rows.setdefault(row, len(self.rows) + 1)
+
+    def _class(self, kind: Any) -> int:
+        if kind not in self._numbers:
+            stamps = () if objects.declared(kind) is None else objects.stamps(kind)
+            # The count keeps classes with the same name apart.
+            self._numbers[kind] = self.row("class", classes.name_of(kind), stamps, len(self._numbers))
+            self.classes[self._numbers[kind]] = kind
+        return self._numbers[kind]
+
+    def _aside(self, written: Written) -> int:
+        """Keep a value in the table instead of the readable JSON."""
+        return self.row("aside", json.dumps(written[0], separators=(",", ":")), written[1])
+
+    def _items(self, items: Iterable[tuple[Any, Any]]) -> tuple[list[Any], tuple[int, ...]]:
+        """Write the values of `(name, value)` pairs. If all have the same row, it is returned only once."""
+        data, rows = [], []
+        for name, item in items:
+            try:
+                part, row = self.write(item)
+            except InvalidValue as error:
+                raise error.inside(name) from None
+            data.append(part)
+            rows.append(row)
+        return data, tuple(rows if len(set(rows)) > 1 else rows[:1])
+
+    def _list(self, value: list[Any]) -> Written:
+        if value and type(value[0]) is float and set(map(type, value)) == {float} and isfinite(sum(value)):
+            return value.copy(), 0
+        data, rows = self._items(enumerate(value))
+        return data, self.row("list", rows) if any(rows) else 0
+
+    def _dict(self, value: dict[Any, Any]) -> Written:
+        if self._private:
+            kept = {key: item for key, item in value.items() if not is_credential(key, item)}
+            self.omissions += len(value) - len(kept)
+            value = kept
+        data, rows = self._items(value.items())
+        if all(type(key) is str and key.isascii() for key in value):
+            return dict(zip(value, data, strict=True)), self.row("dict", rows, 0) if any(rows) else 0
+        keys, row = self._list(list(value))
+        aside = self._aside((keys, row)) if row or set(map(type, keys)) != {str} else 0
+        return _keyed(keys, data), self.row("dict", rows, aside) if aside or any(rows) else 0
+
+    def _instance(self, value: Any) -> Written:
+        kind: Any = type(value)
+        if base := custom.registered_base(kind):
+            return self._encoded(value, custom.registered[base], self._class(base))
+        if name := custom.built_in_name(kind):
+            return self._encoded(value, custom.BUILT_IN[name], name)
+        if kind is set or kind is frozenset:
+            items = sorted(map(self.write, value), key=lambda item: msgspec.json.encode(item[0]))
+            rows = tuple(row for _, row in items)
+            return [data for data, _ in items], self.row("set", rows if any(rows) else (0,), kind is set)
+        if isinstance(value, Enum):
+            data, row = self.write(value.value)
+            is_known = isinstance(value, Flag) or kind.__members__.get(value.name) is value
+            return data, self.row("enum", self._class(kind), row, *(() if is_known else (value.name,)))
+        if objects.declared(kind) is None:
+            return self._undeclared(value)
+        omissions = self.omissions
+        try:
+            written = self._object(value)
+        except InvalidValue as error:
+            if error.reason == CIRCULAR or not (validated := self.validated(value, kind)):
+                raise
+            return validated
+        return (self.omissions > omissions and self.validated(value, kind)) or written
+
+    def _encoded(self, value: Any, codec: custom.Codec, name: str | int) -> Written:
+        try:
+            shown, *details = codec.encode(value)
+        except RecursionError:
+            raise
+        except Exception as error:  # a user's codec can raise anything
+            raise InvalidValue(f"{type(error).__name__}: {error}. {_advice(value)}") from error
+        data, row = self.write(shown)
+        return data, self.row("codec", name, row, self._aside(self.write(details)) if details else 0)
+
+    def validated(self, value: Any, hint: Any) -> Written | None:
+        """Write a value that only its own constructor can rebuild. Return None if that would change it.
+
+        Examples are a model with a serializer for a foreign type, and a dataclass that creates a lock.
+        """
+        with suppress(InvalidValue, NameError):
+            plain = values.round_trip(value, shape_of(hint))[0]
+            data, row = self.write(plain)
+            explicit = tuple(sorted(getattr(value, "__pydantic_fields_set__", ())))
+            if data == plain:
+                return data, self.row(
+                    "validated", self._class(hint) if hint is type(value) else 0, row, explicit
+                )
+        return None
+
+    def _undeclared(self, value: Any) -> Written:
+        kind = type(value)
+        if written := self.validated(value, kind):
+            return written
+        if base := next((base for base in BASES if isinstance(value, base)), None):
+            data, row = self.write(BASES[base](value))
+            has_state = getattr(value, "__dict__", None) or getattr(kind, "__slots__", None)
+            with suppress(TypeError):  # an extension type, such as `time.struct_time`
+                base.__new__(kind)
+                if (
+                    not has_state
+                    and "<locals>" not in kind.__qualname__
+                    and not isinstance(value, defaultdict)
+                ):
+                    row = self.row("subclass", self._class(kind), row)
+            return data, row
+        if isinstance(value, Mapping):
+            return self.write(dict(value))
+        raise InvalidValue(_advice(value))
+
+    def _object(self, value: Any) -> Written:
+        kind: Any = type(value)
+        fields, state = objects.declared(kind) or {}, objects.state_of(value)
+        extra = getattr(value, "__pydantic_extra__", None) or {}
+        names = [
+            name for name in state if name in fields and fields[name].key and state[name] is not msgspec.UNSET
+        ]
+        members = [*((name, state.pop(name)) for name in names), *extra.items()]
+        if self._private and any(is_credential(*member) for member in members):
+            raise InvalidValue("contains a credential")
+        items, rows = self._items(members)
+        keys = [*(fields[name].key for name in names), *extra]
+        config = getattr(kind, "__struct_config__", None)
+        if config and config.tag is not None:
+            keys, items = [config.tag_field, *keys], [config.tag, *items]
+        is_root = getattr(kind, "__pydantic_root_model__", False)
+        is_array = isinstance(value, tuple) or (config and config.array_like)
+        explicit = getattr(value, "__pydantic_fields_set__", names)
+        return items[0] if is_root else items if is_array else _keyed(keys, items), self.row(
+            "object",
+            self._class(kind),
+            rows,
+            None if names == list(fields) else tuple(names),
+            tuple(extra),
+            None if set(explicit) == set(names) else tuple(sorted(explicit)),
+            tuple((name, self._attribute(name, item)) for name, item in state.items()),
+            is_root,
+        )
+
+    def _attribute(self, name: str, value: Any) -> int:
+        """Write a private attribute aside. Return 0 if it is a credential or not data, such as a client."""
+        was_private, self._private = self._private, True
+        try:
+            if not is_credential(f"_{name}", value):
+                return self._aside(self.write(value))
+        except (InvalidValue, RecursionError):
+            if was_private:  # trying every path through linked objects would take exponential time
+                raise
+        finally:
+            self._private = was_private
+        self.omissions += 1
+        return 0
+
+
+def _keyed(keys: list[Any], items: list[Any]) -> dict[str, Any]:
+    """Return a JSON object with one member for each item, even if keys such as 1 and "1" look the same."""
+    members: dict[str, Any] = {}
+    for key, item in zip(keys, items, strict=True):
+        text = key if type(key) is str else json.dumps(key)
+        while text in members:
+            text += "'"
+        members[text] = item
+    return members
+
+
+def _advice(value: Any) -> str:
+    name = type(value).__name__
+    if type(value).__module__ == "tessera.durable.handle":
+        return (
+            "a task handle cannot be stored. Return its task_id, or use context.enqueue(task, ...) instead "
+            f"of enqueuing in a step. Task {value.task_id} is already enqueued: unless you chose that id, "
+            "cancel it before you retry, to avoid a duplicate"
+        )
+    if hasattr(value, "get_secret_value"):
+        return f"cannot store a secret ({name}). Load it where it is used, for example from the environment"
+    if isinstance(value, Iterator | AsyncIterable) or "Stream" in name:
+        return f"{name} is a stream and cannot be stored. Read it inside the function, and return its content"
+    return (
+        f"{name} cannot be stored as JSON. If it is data, convert it or call "
+        f"tessera.durable.register_codec({name}, encode, decode). Create clients outside steps"
+    )
