@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import tarfile
 from pathlib import Path
 
 import psycopg
@@ -16,6 +17,14 @@ VERSIONS = sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("*.tar
 def thorough(versions: list[str]) -> list[str]:
     """Select the versions for a slow test. The current version is included only with TESSERA_LONG=1."""
     return [version for version in versions if version != VERSION or os.environ.get("TESSERA_LONG")]
+
+
+def unpack(path: Path, directory: Path) -> Path:
+    """Extract an archive into `directory`, and return the directory."""
+    with tarfile.open(path) as archive:
+        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python 3.11.4 added filters
+        archive.extractall(directory)
+    return directory
 
 
 def load_dump(dump: Path, dsn: str) -> str:

@@ -1,0 +1,1 @@
+"""Pipelines that a released version started and this version must finish."""
