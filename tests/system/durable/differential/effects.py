@@ -1,0 +1,173 @@
+"""What a program does to the outside world, and what it observes in return."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import sys
+import zlib
+from collections import defaultdict
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from tessera.durable import idempotency_key
+from tests.system.durable.differential.loops import ticks
+
+
+def digest(*values: object) -> str:
+    return f"{zlib.crc32(repr(values).encode()):08x}"
+
+
+def describe(value: object) -> str:
+    """Describe a value. A failed call looks the same whether a step or a child made it."""
+    if isinstance(value, BaseExceptionGroup):
+        return " and ".join(sorted(map(describe, value.exceptions)))
+    if isinstance(value, BaseException):
+        failure = re.search(r"\S+#\d+ failed", str(value))
+        return failure[0] if failure else type(value).__name__
+    return str(value)
+
+
+class Trace:
+    """The observations of one run of the task function, in order, across all of its branches."""
+
+    def __init__(self, outside: Any) -> None:
+        self._outside = outside
+        self._has_ended = False
+        self.entries: list[str] = []
+        outside.begin(self)
+
+    def digest(self) -> str:
+        return digest(self.entries)
+
+    def note(self, seen: str, *values: object) -> str:
+        entry = " ".join(map(describe, values))
+        if not self._has_ended:
+            self.entries.append(entry)
+        return digest(seen, entry)
+
+    def check(self, request: Any, reply: Any) -> str:
+        self._outside.received(request, reply.text)
+        return reply.text
+
+    def receive(self, seen: str, request: Any, reply: Any) -> str:
+        return self.note(seen, self.check(request, reply))
+
+    def end(self) -> None:
+        self.note("", "end", sys.exception())
+        self._has_ended = True
+
+
+class Moment(NamedTuple):
+    position: int  # in the log
+    tick: int
+
+
+@dataclass
+class Effect:
+    """One execution of a step's function, or one question."""
+
+    request: Any
+    text: str  # the reply, which differs between executions
+    key: str | None
+    start: Moment
+    end: Moment | None = None
+    state: str = "running"  # then "done", "failed" or "cancelled"
+    is_received: bool = False
+    is_interrupted: bool = False  # the worker stopped, possibly before it could record the outcome
+
+
+class EffectLog:
+    """The effects of a task across all workers, with the rules that hold whatever the order of events."""
+
+    def __init__(self) -> None:
+        self.allows_reruns = False
+        self.tick = 0
+        self.lines: list[str] = []
+        self.violations: list[str] = []
+        self.effects: defaultdict[str, list[Effect]] = defaultdict(list)
+        self.questions: dict[str, Any] = {}
+        self.trace: list[str] = []  # of the latest run
+        self._last_failure = -1
+
+    def write(self, line: str) -> Moment:
+        self.lines.append(f"{self.tick:3} {line}")
+        return Moment(len(self.lines), self.tick)
+
+    def start(self, request: Any, key: str | None = None) -> Effect:
+        earlier = self.effects[request.label]
+        text = f"{request.label}({request.input})#{len(earlier) + 1}"
+        if not self.allows_reruns:
+            if earlier and not self._may_repeat(earlier[-1]):
+                self.violations.append(f"repeated effect: {text}")
+            if key and any(
+                each.key == key
+                for others in self.effects.values()
+                if others is not earlier
+                for each in others
+            ):
+                self.violations.append(f"shared idempotency key: {text}")
+        earlier.append(Effect(request, text, key, self.write(f"{text} started")))
+        return earlier[-1]
+
+    def end(self, effect: Effect, state: str) -> None:
+        effect.state, effect.end = state, self.write(f"{effect.text} {state}")
+        if state == "failed":
+            self._last_failure = effect.end.position
+
+    def _may_repeat(self, effect: Effect) -> bool:
+        is_cancelled_by_failure = effect.state == "cancelled" and self._last_failure > effect.start.position
+        return effect.state == "failed" or effect.is_interrupted or is_cancelled_by_failure
+
+
+class Outside:
+    """The outside world as one worker process reaches it, until that process dies."""
+
+    def __init__(self, log: EffectLog) -> None:
+        self._log = log
+        self._started: list[Effect] = []
+        self.is_alive = True
+
+    def die(self) -> None:
+        self.is_alive = False
+        for effect in self._started:
+            effect.is_interrupted = not effect.is_received and (
+                not effect.end or effect.end.tick == self._log.tick
+            )
+
+    def begin(self, trace: Trace) -> None:
+        if self.is_alive:
+            self._log.write("the function starts")
+            self._log.trace = trace.entries
+
+    def question(self, request: Any) -> str:
+        if self.is_alive:
+            self._log.questions[request.label] = request
+        return request.label
+
+    def received(self, request: Any, text: str) -> None:
+        if not self.is_alive:
+            return
+        if not text.startswith(f"{request.label}({request.input})#"):
+            fault = "stale approval" if text.startswith("question") else "another call's result"
+            self._log.violations.append(f"{fault}: {request.label}({request.input}) received {text}")
+        for effect in self._log.effects.get(request.label, ()):
+            if effect.text == text and not effect.is_received:
+                effect.is_received, effect.is_interrupted = True, False
+                self._log.write(f"{text} received")
+
+    async def perform(self, request: Any) -> str:
+        if not self.is_alive:
+            raise asyncio.CancelledError
+        effect, state = self._log.start(request, idempotency_key()), "cancelled"
+        self._started.append(effect)
+        try:
+            if request.ticks:
+                await asyncio.sleep(ticks(request.ticks))
+            state = "failed" if len(self._log.effects[request.label]) <= request.failures else "done"
+        finally:
+            if self.is_alive:
+                self._log.end(effect, state)
+        if state == "failed":
+            raise ConnectionError(f"{effect.text} failed")
+        return effect.text

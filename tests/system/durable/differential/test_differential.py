@@ -1,0 +1,65 @@
+"""Check generated programs. TESSERA_SEED=N checks only that one, and TESSERA_LONG=1 checks 5,000."""
+
+from __future__ import annotations
+
+import math
+import os
+
+import pytest
+
+from tessera.testing import World, temporary_store
+from tests.support.long_runs import LONG
+from tests.system.durable.differential.durable_run import DurableRun
+from tests.system.durable.differential.oracle import difference
+from tests.system.durable.differential.programs import Program
+
+SEEDS = [int(os.environ["TESSERA_SEED"])] if "TESSERA_SEED" in os.environ else range(5000 if LONG else 200)
+
+
+def fault(program: Program, run: DurableRun) -> str | None:
+    """Run the program, and return what is wrong with the run, if anything."""
+    try:
+        run.finish()
+    except AssertionError as error:
+        return str(error)
+    if run.log.violations:
+        return run.log.violations[0]
+    if "--from-scratch" in run.error:  # the advice of `CodeChanged`
+        return None if run.is_changed and program.change != "rerun" else "needless CodeChanged"
+    if run.error and "ConnectionError" not in run.error and "ExceptionGroup" not in run.error:
+        return "unexpected error"
+    if run.is_changed and program.change != "prompt":
+        return None  # the run mixes two programs, so only the rules of the effect log apply
+    for label, effects in run.log.effects.items():
+        if len({effect.key for effect in effects}) > 1 and not run.is_changed:
+            return f"unstable idempotency key: {label}"
+    failed = [each for effects in run.log.effects.values() for each in effects if each.state == "failed"]
+    is_only_failure = len(failed) == 1 and not failed[0].text.startswith("child")
+    if run.error and is_only_failure and program.is_sequential and run.punctual_until == math.inf:
+        return "no retry"
+    return difference(program, run)
+
+
+def report(seed: int) -> str | None:
+    """Check one seed. If it fails, return the fault, the task function and the log."""
+    program, world = Program(seed), World()
+    with temporary_store(world) as store:
+        run = DurableRun(program, store, world)
+        if (found := fault(program, run)) is None:
+            return None
+    source = program.source()
+    return "\n".join(
+        [
+            f"TESSERA_SEED={seed} (deployments change: {program.change}): {found}",
+            source[source.index("async def main") :],
+            *run.log.lines,
+            f"observed: {run.log.trace}",
+            f"outcome: {run.error or run.result}",
+        ]
+    )
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_program_behaves_as_under_plain_asyncio(seed: int) -> None:
+    if failure := report(seed):
+        pytest.fail(failure, pytrace=False)
