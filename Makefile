@@ -82,7 +82,7 @@ files_of = $(filter $(foreach part,$(1),$(SOAK.$(part))),$(HAS_LONG_FORM))
 .PHONY: $(addprefix soak-,$(SOAK_PARTS))
 LONG_PYTEST := TESSERA_LONG=1 $(BIN)/python -m pytest -o tmp_path_retention_policy=failed
 # The tests that `make quick` runs.
-QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover transcripts steps records files recall triage workflows statistics \
+QUICK := $(addprefix tests/,core access queue limits/operations lineage schedules handover transcripts steps waits records files recall triage workflows statistics \
 	retention mcp cli/test_front_page.py cli/test_help.py system/test_import_cycles.py)
 # The web UI tests use an installed browser. Otherwise they get the headless shell, which is smaller and faster.
 CHROMIUM = $(if $(shell command -v chromium || command -v google-chrome),,chromium-headless-shell)

@@ -212,6 +212,8 @@ def _type(kind: Any) -> str:
         return "any JSON"
     if (model := _listed_model(kind)) is not None:
         return f"list of {model.__name__}{_bounds_of(kind)}"
+    if get_args(kind)[1:] == (type(None),) and _listed_model(get_args(kind)[0]):
+        return f"{_type(get_args(kind)[0])} or null"
     if (model := _model_or_problem(kind)) is not None:
         return f"list of {model.__name__} or problem document"
     (schema,), parts = msgspec.json.schema_components([kind])

@@ -233,6 +233,9 @@ if TYPE_CHECKING:
     from tessera.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
     from tessera.statistics.models import AskStatistics, Series, Statistics, StatisticsUpdated, Totals
     from tessera.steps.models import (
+        GroupResult,
+        GroupResults,
+        ListGroupResults,
         NewStep,
         PutStepBlob,
         ReadStepBlob,
@@ -297,6 +300,7 @@ if TYPE_CHECKING:
         TimeFigures,
         Verified,
     )
+    from tessera.waits.models import GroupChild, UpdateWaits, WaitAnswer, WaitGroup, WaitQuestion, Waits
 
 __all__ = [
     "NULL", "OCTETS", "AddNote", "Advice", "Agent", "Alert", "AlertRef", "AlertSent", "Alerts", "Answer",
@@ -312,20 +316,21 @@ __all__ = [
     "EnqueuedBatch", "EnqueuedBatchElsewise", "EnqueuedBefore", "EnqueuedElsewise", "Epoch", "Event",
     "Events", "Expired", "ExportEntries", "Exported", "Extended", "FailureGroup", "FailureGroups", "FanOut",
     "FeedHead", "FeedItem", "FeedPage", "Feeds", "FileFigures", "FindTasks", "Finding", "FoundTask",
-    "FoundTasks", "GetBlob", "GetObject", "Handover", "Health", "Heartbeat", "HeartbeatBatch", "HeldTask",
-    "History", "ImportEntries", "Imported", "InUse", "InitialTransaction", "Input", "Instructions",
-    "IssueKeyBody", "IssuedKey", "Job", "Jobs", "KeptReceipt", "KeyGrant", "KeyRef", "Keys", "KnownJob",
-    "LateQueue", "Lease", "LeaseText", "Leases", "Limits", "ListAlerts", "ListChildResults", "ListClaims",
-    "ListEvents", "ListJobs", "ListNames", "ListNotes", "ListObjects", "ListOverview", "ListQuestions",
-    "ListRecords", "ListTasks", "LiteTaskSpec", "MadeTopic", "MatchReflex", "Missed", "Model", "Moved",
-    "NewStep", "NewTranscriptEntry", "NoTasks", "Note", "Notes", "Nothing", "Noun", "NounRef", "NounScent",
-    "NounText", "NounVersion", "Nouns", "ObjectMeta", "ObjectRef", "ObjectVersions", "Objects", "Outcome",
-    "Overview", "Park", "PauseStarts", "PausedStarts", "PollFeed", "Progress", "Proof", "PublishFeed",
-    "Published", "PutBlob", "PutObject", "PutRecord", "PutRecords", "PutStepBlob", "Question", "QuestionRef",
-    "Questions", "QueueConfig", "QueueCounts", "QueueHealth", "QueueInstructions", "QueueLimit", "QueueRef",
-    "Queues", "Raw", "ReadLease", "ReadNoun", "ReadStepBlob", "ReadSteps", "ReadTopic", "ReadTranscript",
-    "Reaped", "Recalled", "Receipt", "RecordRef", "RecordSteps", "RecordVersion", "RecordVersions",
-    "Records", "Recovered", "ReflexMatch", "RegisterJob", "Rejected", "Release", "Removed", "RemovedRef",
+    "FoundTasks", "GetBlob", "GetObject", "GroupChild", "GroupResult", "GroupResults", "Handover", "Health",
+    "Heartbeat", "HeartbeatBatch", "HeldTask", "History", "ImportEntries", "Imported", "InUse",
+    "InitialTransaction", "Input", "Instructions", "IssueKeyBody", "IssuedKey", "Job", "Jobs", "KeptReceipt",
+    "KeyGrant", "KeyRef", "Keys", "KnownJob", "LateQueue", "Lease", "LeaseText", "Leases", "Limits",
+    "ListAlerts", "ListChildResults", "ListClaims", "ListEvents", "ListGroupResults", "ListJobs",
+    "ListNames", "ListNotes", "ListObjects", "ListOverview", "ListQuestions", "ListRecords", "ListTasks",
+    "LiteTaskSpec", "MadeTopic", "MatchReflex", "Missed", "Model", "Moved", "NewStep", "NewTranscriptEntry",
+    "NoTasks", "Note", "Notes", "Nothing", "Noun", "NounRef", "NounScent", "NounText", "NounVersion",
+    "Nouns", "ObjectMeta", "ObjectRef", "ObjectVersions", "Objects", "Outcome", "Overview", "Park",
+    "PauseStarts", "PausedStarts", "PollFeed", "Progress", "Proof", "PublishFeed", "Published", "PutBlob",
+    "PutObject", "PutRecord", "PutRecords", "PutStepBlob", "Question", "QuestionRef", "Questions",
+    "QueueConfig", "QueueCounts", "QueueHealth", "QueueInstructions", "QueueLimit", "QueueRef", "Queues",
+    "Raw", "ReadLease", "ReadNoun", "ReadStepBlob", "ReadSteps", "ReadTopic", "ReadTranscript", "Reaped",
+    "Recalled", "Receipt", "RecordRef", "RecordSteps", "RecordVersion", "RecordVersions", "Records",
+    "Recovered", "ReflexMatch", "RegisterJob", "Rejected", "Release", "Removed", "RemovedRef",
     "RemovedSharedLimit", "RemovedTaskView", "Requeue", "RequeueTasks", "Requeued", "Restored", "Result",
     "Results", "Resume", "Retention", "Role", "Schedule", "ScheduleRef", "Schedules", "SearchNouns",
     "Series", "SetInstructions", "SetRetention", "SharedLimit", "SharedLimitRef", "SharedLimits", "Split",
@@ -333,9 +338,10 @@ __all__ = [
     "SubmitAndClaim", "SubmitBatch", "Submitted", "SubmittedAndClaimed", "Successor", "TaskBatch",
     "TaskCount", "TaskFilter", "TaskLine", "TaskRef", "TaskSpec", "TaskView", "Tasks", "Term", "TimeFigures",
     "TopicMessage", "TopicMessages", "TopicRows", "TopicVerified", "TopicsVerified", "Totals", "Transcript",
-    "TranscriptAppended", "TranscriptEntry", "Undone", "UpdateJob", "Verified", "Versions", "WorkerView",
-    "Workers", "Workspace", "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret", "WorkspaceView",
-    "Workspaces", "Written", "convert", "decode",
+    "TranscriptAppended", "TranscriptEntry", "Undone", "UpdateJob", "UpdateWaits", "Verified", "Versions",
+    "WaitAnswer", "WaitGroup", "WaitQuestion", "Waits", "WorkerView", "Workers", "Workspace",
+    "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret", "WorkspaceView", "Workspaces", "Written", "convert",
+    "decode",
 ]  # fmt: skip
 _NAMES = {
     "access": [
@@ -399,8 +405,8 @@ _NAMES = {
         "AskStatistics", "Series", "Statistics", "StatisticsUpdated", "Totals",
     ],
     "steps": [
-        "NewStep", "PutStepBlob", "ReadStepBlob", "ReadSteps", "RecordSteps", "Step", "Steps",
-        "StepsRecorded",
+        "GroupResult", "GroupResults", "ListGroupResults", "NewStep", "PutStepBlob", "ReadStepBlob",
+        "ReadSteps", "RecordSteps", "Step", "Steps", "StepsRecorded",
     ],
     "transcripts": [
         "AppendTranscript", "NewTranscriptEntry", "ReadTranscript", "Transcript", "TranscriptAppended",
@@ -415,6 +421,9 @@ _NAMES = {
     "upkeep": [
         "Advice", "BackedUp", "Check", "Diagnosis", "Epoch", "ExportEntries", "Exported", "FileFigures",
         "Finding", "ImportEntries", "Imported", "LateQueue", "Moved", "Restored", "TimeFigures", "Verified",
+    ],
+    "waits": [
+        "GroupChild", "UpdateWaits", "WaitAnswer", "WaitGroup", "WaitQuestion", "Waits",
     ],
 }  # fmt: skip
 _HOMES = {name: f"tessera.{feature}.models" for feature, names in _NAMES.items() for name in names}

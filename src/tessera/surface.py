@@ -50,6 +50,7 @@ class Row(Struct, frozen=True, dict=True):
     flag: str | None = None  # the query flag that selects this operation among those with the same path
     tool: Tool = None  # the MCP tool set that includes the operation
     many: Verb | str | None = None  # a variant that handles many callers' requests together
+    is_query: bool = False  # read-only, but a POST, because the request may be too long for a URL
 
     @cached_property
     def name(self) -> str:
@@ -74,7 +75,7 @@ class Row(Struct, frozen=True, dict=True):
     @property
     def reads(self) -> bool:
         """True if the operation is read-only."""
-        return self.method == "GET"
+        return self.is_query or self.method == "GET"
 
     def run(self) -> Guarded:
         """Return the operation's function, wrapped so that the caller's API key is checked first."""
@@ -206,6 +207,15 @@ _ROWS: tuple[Row, ...] = (
         "queue.child_results.child_results", "ListChildResults", "ChildResults",
         "/v1/tasks/{task_id}/children", "key for the queue; unless it holds the task's lease, also for each "
         "child's queue", "tasks children", "GET",
+    ),
+    Row(
+        "waits.update_waits.update_waits", "UpdateWaits", "Waits", "/v1/leases/waits",
+        "the key that claimed, holding each child's effect class", "work",
+    ),
+    Row(
+        "steps.group_results.group_results", "ListGroupResults", "GroupResults", "/v1/group-results",
+        "key for the queue; unless it holds the task's lease, also for each child's queue", "work",
+        is_query=True,
     ),
     Row("queue.park.park", "Park", "TaskView", "/v1/tasks/park", _HOLDER, "park", tool="core"),
     Row(

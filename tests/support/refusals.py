@@ -42,6 +42,8 @@ REFUSALS: dict[str, set[str]] = {
     "submit_and_claim": {"invalid_request"},
     "heartbeat_batch": {"invalid_request"},
     "fan_out": _LEASE,
+    "update_waits": _LEASE,
+    "group_results": {"invalid_request", "not_found", "forbidden"},
     "child_results": {"invalid_request", "not_found", "forbidden"},
     "split": _LEASE,
     "park": _LEASE,

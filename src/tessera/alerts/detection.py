@@ -48,6 +48,7 @@ _RESOLVING_EVENTS: Final = frozenset({EVENT_NUMBER["requeued"], EVENT_NUMBER["di
 _WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS}))
 # After start-up, give workers this long to reconnect before reporting a stalled queue.
 _GRACE_US: Final = 60 * SECOND_US
+_WITHDRAWN: Final = "no longer needed"  # such a question gets a new alert if it is reopened
 
 
 class AlertTask(Struct, frozen=True):
@@ -143,7 +144,12 @@ def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
     if not queues:
         return []
     found = tx.all(
-        "questions_to_tell", queues=json_text(queues), chars=ALERT_CHARS_MAX + 1, limit=ALERTS_PER_CHECK
+        "questions_to_tell",
+        queues=json_text(queues),
+        chars=ALERT_CHARS_MAX + 1,
+        limit=ALERTS_PER_CHECK,
+        now=tx.now,
+        withdrawn=_WITHDRAWN,
     )
     titles = titles_of(tx, [row.serial for row in found]) if found else {}
     return [
@@ -163,13 +169,15 @@ def _closed_questions(tx: Transaction) -> dict[str, str]:
 
     Return the reason to close each, keyed by alert id.
     """
-    rows: list[ClosedQuestion] = tx.all("questions_over")
+    rows: list[ClosedQuestion] = tx.all("questions_over", now=tx.now)
     return {row.alert_id: _outcome(row) for row in rows}
 
 
 def _outcome(row: ClosedQuestion) -> str:
     if row.answered_at is not None:
         return f"answered by {row.answered_by or 'the owner of the store'}"
+    if row.is_withdrawn:
+        return _WITHDRAWN
     return f"the task is {STATES[row.state]}" if row.state in ENDED else "not answered in time"
 
 

@@ -92,6 +92,7 @@ class ClosedQuestion(Row, frozen=True):
     answered_at: int | None
     answered_by: str | None
     state: int
+    is_withdrawn: int
 
 
 class TaskDied(Row, frozen=True):

@@ -1615,13 +1615,16 @@ class AsyncVerbs:
         recorded: models.StepsRecorded = await self._transport.call("record_steps", ordered_json(fields))
         return recorded
 
-    async def steps(self, task_id: str, after: int = 0, limit: int = 100) -> models.Steps:
+    async def steps(
+        self, task_id: str, after: int = 0, limit: int = 100, from_last: str | None = None
+    ) -> models.Steps:
         """Read one page of a task's steps, in the order in which they were recorded.
 
         Args:
             task_id: The task's id.
             after: The `cursor` of the previous page.
             limit: The maximum number of items per page, up to 1,000. A page also ends after about 2 MiB.
+            from_last: Start at the step with the greatest key that has this prefix, if there is one.
 
         Returns:
             The `steps`, the `cursor` from which to continue, and whether there are `more`.
@@ -1631,7 +1634,7 @@ class AsyncVerbs:
             Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: A stored step is corrupt.
         """
-        return await self._call("steps", task_id=task_id, after=after, limit=limit)
+        return await self._call("steps", task_id=task_id, after=after, limit=limit, from_last=from_last)
 
     async def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
         """Upload one chunk of a large step output.
@@ -1672,6 +1675,86 @@ class AsyncVerbs:
             Unavailable: The stored bytes are corrupt.
         """
         return _joined(await self._call_raw("step_blob", task_id=task_id, sha256=sha256))
+
+    async def update_waits(
+        self,
+        task_id: str,
+        fencing_token: int,
+        *,
+        children: Iterable[Mapping[str, Any]] = (),
+        cancel: Iterable[str] = (),
+        groups: Iterable[str] = (),
+        questions: Iterable[Mapping[str, Any]] | None = None,
+        reset_failures: bool = False,
+        suspend: bool = False,
+        wake_in: float | None = None,
+        wake_on_all: bool = False,
+        needs_cleanup: bool = False,
+    ) -> models.Waits:
+        """Change what a leased task waits for, and report which waits are over. This is safe to repeat.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            children: Up to 1,000 dicts as for `split`, each with a `task_id` and a `group` name. A child that
+                the task already has only moves to that group.
+            cancel: The groups whose unfinished children to cancel. New `children` in them are not created.
+            groups: The groups that the task waits for.
+            questions: All questions that the task waits for, or None to leave them unchanged. Each is a dict
+                with a unique `key`, a `text`, and optionally a JSON `schema` and `expires_in` seconds.
+            reset_failures: Set the task's failure count to 0.
+            suspend: End the lease without counting a failure. The task becomes ready when one of `groups` has
+                no unfinished child, a question is answered, or `wake_in` has passed.
+            wake_in: The longest suspension in seconds, up to 30 days.
+            wake_on_all: Wait for all of `groups` instead of the first.
+            needs_cleanup: Enqueue a clean-up task if the task is cancelled during this suspension.
+
+        Returns:
+            The store's time, the state of each of `groups`, and the answers to the questions.
+
+        Raises:
+            NotFound: The task or a child's queue does not exist.
+            StaleLease: The lease has ended or the token is outdated.
+            InvalidRequest: A child's id belongs to another task, or a schema is invalid.
+            ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
+        """
+        return await self._call(
+            "update_waits",
+            task_id=task_id,
+            fencing_token=fencing_token,
+            children=[dict(child) for child in children],
+            cancel=list(cancel),
+            groups=list(groups),
+            questions=None if questions is None else [dict(question) for question in questions],
+            reset_failures=reset_failures,
+            suspend=suspend,
+            wake_in=wake_in,
+            wake_on_all=wake_on_all,
+            needs_cleanup=needs_cleanup,
+        )
+
+    async def group_results(
+        self, task_id: str, groups: Iterable[str], after: int = 0, limit: int = 1000
+    ) -> models.GroupResults:
+        """Read one page of the children in some of a task's groups, with their outputs.
+
+        Args:
+            task_id: The parent task's id.
+            groups: Up to 1,000 group names, as given to `update_waits`.
+            after: The `cursor` of the previous page.
+            limit: The maximum number of items per page, up to 1,000. A page of large outputs has fewer.
+
+        Returns:
+            The `children` in order of creation, the `cursor` from which to continue, and whether there are
+            `more`.
+
+        Raises:
+            NotFound: The task does not exist.
+            Forbidden: The API key cannot access a child's queue and does not hold the task's lease.
+        """
+        return await self._call(
+            "group_results", task_id=task_id, groups=list(groups), after=after, limit=limit
+        )
 
     async def statistics(
         self,

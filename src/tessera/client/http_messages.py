@@ -161,13 +161,13 @@ class Wire:
             named = {name: _in_path(row, document, fields.pop(name)) for name in _PATH_FIELD.findall(path)}
             path = path.format_map({name: quote(value, safe=":") for name, value in named.items()})
         query, content = {}, None
-        if row.reads or row.body == "bytes":
+        if row.method == "GET" or row.body == "bytes":
             query = {name: _in_query(value) for name, value in fields.items()}
         if row.flag is not None:
             query[row.flag] = "true"
         if row.body == "bytes":
             content = _bytes_of(body)
-        elif not row.reads:
+        elif row.method != "GET":
             headers["Content-Type"] = "application/json"
             content = msgspec.json.encode(fields)
         target = f"{path}?{urlencode(query)}" if query else path

@@ -20,7 +20,7 @@ IDEMPOTENT: Final = frozenset(
         "update_job", "revoke_key", "define_schedule", "put_blob", "define_bucket", "define_workspace",
         "define_role",
         "assign_queue", "define_agent", "claim_next", "claim_task", "recover_claims", "append_transcript",
-        "heartbeat_batch", "record_steps", "put_step_blob",
+        "heartbeat_batch", "record_steps", "put_step_blob", "update_waits",
     }
 )  # fmt: skip
 

@@ -188,15 +188,22 @@ def ordered_json(value: object) -> bytes:
 def request_json(operation: str, fields: object) -> bytes:
     """Encode the request `fields` of an operation as JSON.
 
-    Keys are sorted, except in `ask` and `park` requests. These may include a JSON Schema for a person's
+    Keys are sorted, except in requests that ask questions. These may include a JSON Schema for a person's
     answer, and the order of its keys sets the order of the form fields in the web UI.
     """
-    return ordered_json(fields) if operation in ("ask", "park") else strict_json(fields)
+    return ordered_json(fields) if operation in ("ask", "park", "update_waits") else strict_json(fields)
 
 
 def json_text(value: object) -> str:
     """Encode a trusted value as compact JSON with sorted keys. Use `strict_json` for user input."""
     return _encode(value).decode()
+
+
+def step_hash(key: str, *documents: bytes) -> str:
+    """Return the hex SHA-256 that protects a step's key, blob list, detail and output."""
+    import hashlib  # imported lazily: it slows down start-up
+
+    return hashlib.sha256(b"\0".join((key.encode(), *documents))).hexdigest()
 
 
 def receipt_hash(task_id: str, fencing_token: int, ok: bool, output: str, error: str | None) -> str:

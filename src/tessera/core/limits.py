@@ -53,6 +53,9 @@ USAGE_BYTES_MAX: Final = 64 << 10  # the usage report of a model job
 
 CHILDREN_PER_SPLIT_MAX: Final = 100
 CHILDREN_PER_FAN_OUT_MAX: Final = 10_000
+CHILDREN_PER_UPDATE_MAX: Final = 1_000
+GROUPS_AWAITED_MAX: Final = 100_000
+QUESTIONS_AWAITED_MAX: Final = 10_000
 DEPENDENCIES_PER_TASK_MAX: Final = 100
 NESTING_LEVELS_MAX: Final = 4
 DESCENDANTS_UNFINISHED_MAX: Final = 10_000
@@ -61,6 +64,7 @@ WEIGHT_MAX: Final = 1_000
 
 PARK_SECONDS_MAX: Final = 30 * DAY_SECONDS
 DELAY_SECONDS_MAX: Final = 30 * DAY_SECONDS
+QUESTION_SECONDS_MAX: Final = 36_500 * DAY_SECONDS  # a question with a later deadline never expires
 EXPIRY_SECONDS_MAX: Final = 366 * DAY_SECONDS  # the longest time after which a task can be set to expire
 BACKOFF_SECONDS_MAX: Final = 30 * DAY_SECONDS
 KEY_DAYS_MAX: Final = 14
@@ -305,6 +309,7 @@ STEPS_PER_RECORD_MAX: Final = 100
 STEP_NAME_CHARS_MAX: Final = 200
 STEP_OUTPUT_BYTES_MAX: Final = 256 << 10  # a larger output is stored in blobs
 STEP_DETAIL_BYTES_MAX: Final = 8 << 10
+STEP_OVERHEAD_BYTES: Final = 1_000  # the fields of a step that are not measured, with their names
 STEP_PAGE_BYTES_MAX: Final = 2 << 20
 BLOBS_PER_STEP_MAX: Final = 64
 REMOVED_STEPS_PAGE: Final = 2_000  # per transaction, unless one task and its descendants have more

@@ -49,7 +49,7 @@ FORMS: Final = {
     RESOURCE_PATTERN: "a resource such as account:acme (up to 200 characters, no * or control characters)",
     RESOURCES_PATTERN: "a resource such as account:acme, or a prefix followed by * such as account:*",
     SHA256_PATTERN: "a SHA-256 hash (64 lowercase hex digits)",
-    STEP_KEY_PATTERN: "a step key (1 to 200 characters, except U+0000 and U+FDD0)",
+    STEP_KEY_PATTERN: "a key or name (1 to 200 characters, except U+0000 and U+FDD0)",
     MEDIA_TYPE_PATTERN: "a media type such as text/plain",
     IDEMPOTENCY_KEY_PATTERN: "an idempotency key (1 to 255 visible ASCII characters)",
     WORKSPACE_PATTERN: "a workspace id (ws_, a letter or digit, then up to 63 letters, digits, _ or -)",
@@ -77,6 +77,8 @@ TOMBSTONES: Final = "negative.knowledge"  # the record store in which dead tasks
 REFLEXES: Final = "tessera.reflexes"  # the only reserved record store that users can write to
 RESERVED_STORE_PREFIX: Final = "tessera."  # record store names with this prefix are reserved
 
+CLEANUP_PREFIX: Final = "cleanup_"  # starts the id of a task that cleans up after a cancelled durable task
+
 OCTETS: Final = "application/octet-stream"  # the default media type
 
 EVENT_TYPES: Final = (
@@ -88,7 +90,7 @@ EVENT_TYPES: Final = (
     "queue_resumed", "approval_issued", "store_restored", "workspace_defined", "role_defined",
     "agent_defined", "queue_assigned", "contest_voided", "noted", "asked", "answered", "instructions_set",
     "dismissed", "renewed", "schedule_defined", "schedule_removed", "slots_skipped", "edited",
-    "limit_defined", "starts_paused", "retention_set", "removed", "imported",
+    "limit_defined", "starts_paused", "retention_set", "removed", "imported", "failures_reset",
 )  # fmt: skip
 EVENT_NUMBER: Final = {name: number for number, name in enumerate(EVENT_TYPES)}
 ENDING_EVENTS: Final = frozenset({"submitted", "dead_lettered", "cancelled"})  # events that can end a task

@@ -25,6 +25,7 @@ from tessera.queue.models import Question
 from tessera.queue.overdue import TIMED_OUT
 from tessera.queue.rows import QuestionRow, TaskRow
 from tessera.storage.port import Transaction
+from tessera.waits.questions import after_answer, write_answer
 
 
 def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion) -> Question:
@@ -41,12 +42,12 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
         "question_numbers_of_task", serials=json_text([task.serial]), limit=QUESTIONS_WITH_LEASE_MAX
     )
     for known in handover.question_rows(tx, [row.value for row in newest]):
-        if (known.text, known.fencing_token, known.answered_at) == (
+        if known.wait_key is None and (known.text, known.fencing_token, known.answered_at) == (
             request.question,
             request.fencing_token,
             None,
         ):
-            return handover.question(known)
+            return handover.question(known, tx.now)
     question_id = runtime.new_id("q_")
     runtime.reach("ask.read")
 
@@ -83,14 +84,22 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     row, task = _get_question(tx, caller, request.question_id)
     grants.require_task_access(caller, row.queue, task.kind)
     grants.may_start(caller, task.effect)
-    question = handover.question(row)
+    question = handover.question(row, tx.now)
     if question.answered_at is not None:
         if bytes(question.answer).decode() == document:
             return question
         raise InvalidState(f"the question was already answered at {question.answered_at}")
     grants.may_answer(caller, row.key_id)
-    resumption = None
-    if task.state == WAITING and task.wait_reason == INPUT and task.parks == row.park:
+    if row.wait_key is not None and (question.timed_out or row.is_withdrawn):
+        cause = "its deadline has passed" if question.timed_out else "the task no longer waits for it"
+        raise InvalidState(f"the question cannot be answered: {cause}")
+    resumption, after = None, task if row.wait_key is None else after_answer(tx, task)
+    if (
+        row.wait_key is None
+        and task.state == WAITING
+        and task.wait_reason == INPUT
+        and task.parks == row.park
+    ):
         resumption = stored_questions.resumption(
             tx, runtime, caller, task, document, "answer", request.worker
         )
@@ -102,9 +111,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     if resumption is not None:
         stored_questions.write_resumption(tx, caller, resumption, request.worker)
     else:
-        stored_questions.write_answer(tx, caller, request.question_id, document, request.worker)
-        data = json_text({"question_id": request.question_id})
-        tx.event("answered", task.queue, task.task_id, request.worker, key_id=caller.key_id, data=data)
+        write_answer(tx, caller, task, after, row, document, request.worker)
     runtime.reach("answer.written")
     return structs.replace(
         question,
@@ -119,7 +126,7 @@ def question(tx: Transaction, runtime: Runtime, caller: Caller, request: Questio
     """Get a question and its answer. `answered_at` is null until it is answered."""
     row, _ = _get_question(tx, caller, request.question_id)
     grants.require_queue_access(caller, row.queue)
-    return handover.question(row)
+    return handover.question(row, tx.now)
 
 
 def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQuestions) -> Questions:
@@ -135,13 +142,15 @@ def questions(tx: Transaction, runtime: Runtime, caller: Caller, request: ListQu
     if request.task_id is not None:
         task = tasks.readable_task(tx, caller, request.task_id)
         if request.open:
-            of_task = dict(serial=task.serial, timed_out=TIMED_OUT)
+            of_task = dict(serial=task.serial, timed_out=TIMED_OUT, now=tx.now)
             numbers = tx.all("open_question_numbers_page_of_task", **of_task, **paging)
         else:
             numbers = tx.all("question_numbers_page_of_task", serial=task.serial, **paging)
     elif request.open:
         queue_numbers = queues or json_text([queue.queue for queue in tx.all("all_queues")])
-        numbers = tx.all("open_question_numbers_page_of", queues=queue_numbers, timed_out=TIMED_OUT, **paging)
+        numbers = tx.all(
+            "open_question_numbers_page_of", queues=queue_numbers, timed_out=TIMED_OUT, now=tx.now, **paging
+        )
     elif queues is not None:
         numbers = tx.all("question_numbers_page_of", queues=queues, **paging)
     else:

@@ -67,6 +67,7 @@ select i.value from json_each(:queues) u cross join json_each((
       left join task_inputs i on i.serial = q.serial and i.park = q.park
     where q.queue = u.value and q.answered_at is null and q.question > :after
       and t.state < 3 and (i.input is null or i.input = :timed_out)
+    and q.is_withdrawn = 0 and (q.expires_at is null or q.expires_at > :now)
     order by q.question limit :limit) y)) i
 order by i.value limit :limit;
 
@@ -77,6 +78,7 @@ select q.question as value
 from questions q cross join tasks t on t.serial = q.serial
   left join task_inputs i on i.serial = q.serial and i.park = q.park
 where q.serial = :serial and q.answered_at is null and t.state < 3 and (i.input is null or i.input = :timed_out)
+    and q.is_withdrawn = 0 and (q.expires_at is null or q.expires_at > :now)
   and q.question > :after
 order by q.question limit :limit;
 
@@ -95,7 +97,7 @@ select t.serial, p.fencing_token, p.line, p.fraction, p.told_at,
 from json_each(:serials) j cross join tasks t on t.serial = j.value
   left join progress p on p.serial = t.serial
   left join questions q on q.question = (
-    select max(question) from questions where serial = t.serial and answered_at is null);
+    select max(question) from questions where serial = t.serial and answered_at is null and is_withdrawn = 0);
 
 -- name: name_of_key
 -- row: OptionalText

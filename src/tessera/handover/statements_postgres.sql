@@ -33,6 +33,7 @@ from json_array_elements_text(cast(:queues as json)) u (value) join lateral (
     left join task_inputs i on i.serial = q.serial and i.park = q.park
   where q.queue = u.value::bigint and q.answered_at is null and q.question > :after
     and t.state < 3 and (i.input is null or i.input = :timed_out)
+    and q.is_withdrawn = 0 and (q.expires_at is null or q.expires_at > :now)
   order by q.question limit :limit) o on true
 order by o.question limit :limit;
 
@@ -46,4 +47,4 @@ select t.serial, p.fencing_token, p.line, p.fraction, p.told_at,
 from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.serial = j.value::bigint
   left join progress p on p.serial = t.serial
   left join questions q on q.question = (
-    select question from questions where serial = t.serial and answered_at is null order by question desc limit 1);
+    select question from questions where serial = t.serial and answered_at is null and is_withdrawn = 0 order by question desc limit 1);

@@ -19,11 +19,14 @@ from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.names import FAILED_CHILDREN
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATES
+from tessera.lineage.cleanups import Cleanups
 from tessera.lineage.links import Links, Prerequisite, waiters_of
 from tessera.queue import briefs, handover, tasks, titles, unique_tasks
+from tessera.queue.endings import PARENT_ENDED
 from tessera.queue.rows import TaskRow
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
+from tessera.waits import suspensions
 
 _INPUTS_REMOVED: Final = (
     "retention has removed a required child, dependency or output, or an import left it out: "
@@ -62,6 +65,7 @@ class Selection:
         self._briefs: dict[int, briefs.Brief] = {}
         self._titles: dict[int, str] = {}
         self._keys = unique_tasks.Inheritance(tx)
+        self.cleanups = Cleanups(tx, self.links)
         self._load(row.serial for row in named)
 
     @property
@@ -126,9 +130,12 @@ class Selection:
         needed = [link for link in self.links.prerequisites(source) if not (from_scratch and link.is_child)]
         if self.links.lacks_input(source, needed):
             raise InvalidState(_INPUTS_REMOVED)
+        self.cleanups.check(source, self.selected, from_scratch=from_scratch)
         lineage = self.links.lineages.serials(source.serial)
         new = self._keys.take(self._successor(source, brief), lineage)
         self.selected[lineage[0]] = Selected(task.task_id, source, new, needed, from_scratch, is_listed)
+        if not from_scratch:
+            self.cleanups.supersede(source)
 
     def add_downstream(self, named: Sequence[TaskRow]) -> None:
         """Also select the dead parents and dead dependents of the tasks in `named`, recursively.
@@ -158,7 +165,7 @@ class Selection:
         """Also select the children that must run again when their parent is requeued.
 
         - If the parent died because children failed, select all its dead and cancelled children.
-        - If the parent was cancelled, select the children that were cancelled with it.
+        - Otherwise select the children that were cancelled because the parent died or was cancelled.
         """
         parents = list(self.selected.values())
         while parents:
@@ -216,11 +223,14 @@ class Selection:
             return {}
         lineages = self.links.lineages
         waiters = waiters_of(self._tx, lineages, self.selected, READY, LEASED, DONE, DEAD)
+        parents = {link.waiter for links in waiters.values() for link in links if link.is_child}
+        rows = tasks.numbered(self._tx, suspensions.of_tasks(self._tx, parents))
+        adopting = {serial for serial, row in rows.items() if row.state not in ENDED}
         missed = {link.waiter: self.selected[origin] for origin, links in waiters.items() for link in links}
         lineages.load(missed)
         unresolved = [
             serial
-            for serial in sorted(missed)
+            for serial in sorted(missed.keys() - adopting)
             if lineages.origin(serial) not in self.selected and lineages.successor(serial) is None
         ]
         return {
@@ -240,6 +250,7 @@ class Selection:
     def _load(self, serials: Iterable[int]) -> None:
         sources = [row for row in self.links.load(serials) if row.state in ENDED]
         if sources:
+            self.cleanups.load(sources)
             self._briefs |= briefs.each_intact(self._tx, sources)
             self._titles |= handover.titles_of(self._tx, [row.serial for row in sources])
             lineages = self.links.lineages
@@ -279,5 +290,7 @@ def _warning(waiter: TaskRow, requeued_id: str) -> str:
 
 
 def _cancelled_together(parent: TaskRow, child: TaskRow) -> bool:
+    if parent.state == DEAD:
+        return (child.state, child.cancel_reason) == (CANCELLED, PARENT_ENDED)
     same_end = (parent.updated_at, parent.cancel_reason) == (child.updated_at, child.cancel_reason)
     return parent.state == child.state == CANCELLED and same_end

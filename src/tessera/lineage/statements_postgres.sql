@@ -59,20 +59,22 @@ from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value join task_inputs i on i.serial = t.requeued_from;
 
 -- name: inherit_steps
--- Give each successor in `task_ids` (a JSON array) its predecessor's steps.
+-- Copy steps to new tasks. `rows` is a JSON array of [new task's id, source's serial].
 insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
                    input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output)
 select t.serial, s.number, s.size, s.attempt, 1, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
   s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value join steps s on s.serial = t.requeued_from;
+from json_array_elements(cast(:rows as json)) j (value)
+  join tasks t on t.task_id = j.value ->> 0
+  join steps s on s.serial = cast(j.value ->> 1 as bigint);
 
 -- name: inherit_step_blobs
--- Let each successor in `task_ids` (a JSON array) share the blobs that its predecessor's steps use.
+-- Let new tasks share the blobs of copied steps. `rows` is a JSON array of [new task's id, source's serial].
 insert into step_blobs (serial, sha256, size, upload, is_used)
 select t.serial, b.sha256, b.size, b.upload, 1
-from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value join step_blobs b on b.serial = t.requeued_from
+from json_array_elements(cast(:rows as json)) j (value)
+  join tasks t on t.task_id = j.value ->> 0
+  join step_blobs b on b.serial = cast(j.value ->> 1 as bigint)
 where b.is_used = 1;
 
 -- name: saved_state_of
@@ -147,3 +149,35 @@ select 1 / (count(*) = cardinality(:waiter_id::text[]))::int as all_of_them from
 -- Delete replaced dependencies. `links` is a JSON array of [dependency, dependent].
 delete from task_deps d using json_array_elements(cast(:links as json)) j (value)
 where d.dependency = (j.value ->> 0)::bigint and d.dependent = (j.value ->> 1)::bigint;
+
+-- name: inherit_waits
+-- Record that the successors in `task_ids` (a JSON array) use `update_waits`.
+insert into task_waits (serial, needs_cleanup)
+select t.serial, 0 from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join tasks t on t.task_id = j.value;
+
+-- name: inherit_questions
+-- Move the questions of `update_waits` to the successors in `task_ids` (a JSON array), which keeps their ids valid.
+update questions set serial = n.serial, queue = n.queue
+from (
+  select q.question, t.serial, t.queue from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join tasks t on t.task_id = j.value
+    join questions q on q.serial = t.requeued_from and q.wait_key is not null
+) n where questions.question = n.question;
+
+-- name: follow_members
+-- Keep children in their groups when they or their parents are requeued. `rows` is a JSON array of [parent's id, serial
+-- of the parent or its predecessor, child's origin, current child's id].
+insert into group_members (serial, origin, name, child)
+select p.serial, m.origin, m.name, c.serial
+from json_array_elements(cast(:rows as json)) j (value)
+  join group_members m
+    on m.serial = cast(j.value ->> 1 as bigint) and m.origin = cast(j.value ->> 2 as bigint)
+  join tasks p on p.task_id = j.value ->> 0 join tasks c on c.task_id = j.value ->> 3 where true
+on conflict (serial, origin) do update set child = excluded.child, is_pending = 1;
+
+-- name: with_step
+-- row: Scalar
+-- List the tasks in `serials` (a JSON array) that have recorded a step with this key.
+select s.serial as value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join steps s on s.serial = j.value and s.key = :key;

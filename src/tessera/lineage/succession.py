@@ -8,18 +8,22 @@ Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-plac
 from __future__ import annotations
 
 from collections import Counter
+from types import SimpleNamespace
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.states import ENDED, WAITING
+from tessera.core.limits import CHILDREN_PER_UPDATE_MAX
+from tessera.core.states import ENDED, FAILED, LEASED, READY, WAITING
+from tessera.lineage.cleanups import SUPERSEDED
 from tessera.lineage.links import waiters_of
 from tessera.lineage.rows import SavedState
 from tessera.lineage.selection import Selected, Selection
-from tessera.queue import tasks, transitions
+from tessera.queue import cancel, tasks, transitions
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
+from tessera.waits import suspensions
 
 
 class _NewLink(NamedTuple):
@@ -43,18 +47,27 @@ class Succession:
         self._depths: dict[str, int] = {}
         self._pending: Counter[tuple[str, bool]] = Counter()  # added waits, by (waiter's id, is_child)
         self._waiters: set[int] = set()
+        self._members: list[tuple[str, int, int, str]] = []  # the rows of `follow_members`
         if self._selected:
             self._replace_in_waiting_tasks(tx)
         selected = self._selected.values()
-        self._new = [self._inherit(item) for item in selected]
         continued = {item.source.serial: item.new.task_id for item in selected if not item.from_scratch}
+        self._with_waits = {
+            continued[serial]: self._links.rows[serial] for serial in suspensions.of_tasks(tx, continued)
+        }
+        self._new = [self._inherit(item) for item in selected]
+        superseded = selection.cleanups.superseded.values()
+        self._failed_cleanups = [row for row in superseded if row.state in FAILED]
+        self._cancellation = cancel.plan_cancellation(
+            tx, [row for row in superseded if row.state not in ENDED]
+        )
         saved: list[SavedState] = (
             tx.all("saved_state_of", serials=json_text([*continued])) if continued else []
         )
         self._inputs = {continued[item.serial]: item.inputs for item in saved if item.inputs}
         self._with_checkpoint = [continued[item.serial] for item in saved if item.checkpoints]
-        self._with_steps = [continued[item.serial] for item in saved if item.has_steps]
-        self._with_step_blobs = [continued[item.serial] for item in saved if item.step_blobs]
+        self._with_steps = [(continued[item.serial], item.serial) for item in saved if item.has_steps]
+        self._with_step_blobs = [(continued[item.serial], item.serial) for item in saved if item.step_blobs]
 
     def write(self, tx: Transaction, key_id: str | None, **event_data: object) -> None:
         """Create a replacement for each requeued task, and link it into the workflow in its place.
@@ -66,11 +79,17 @@ class Succession:
             return
         rows, selected = self._links.rows, self._selected.values()
         # Bumping the revision forces a concurrent removal of the source task to retry.
-        changed = [replace(item.source, revision=item.source.revision + 1) for item in selected]
+        changed = [transitions.revised(item.source) for item in selected]
+        changed += [transitions.dismissed(row, SUPERSEDED) for row in self._failed_cleanups]
         for row in map(rows.__getitem__, sorted(self._waiters)):
             added = self._pending[row.task_id, True], self._pending[row.task_id, False]
             changed.append(transitions.held_back(row, *added))
         tx.save_all("save_task", changed)
+        saved = {row.serial: row for row in changed}
+        waiters = [
+            replace(each, task=saved.get(each.task.serial, each.task)) for each in self._cancellation.waiters
+        ]
+        cancel.write_cancellation(tx, replace(self._cancellation, waiters=waiters), SUPERSEDED, key_id)
         data = {
             item.new.task_id: json_text(
                 {**(event_data if item.is_listed else {}), "requeued_from": item.task_id}
@@ -83,19 +102,33 @@ class Succession:
         if self._inputs:
             tx.write("inherit_inputs", task_ids=json_text([*self._inputs]))
         if self._with_steps:
-            tx.write("inherit_steps", task_ids=json_text(self._with_steps))
+            tx.write("inherit_steps", rows=json_text(self._with_steps))
         if self._with_step_blobs:
-            tx.write("inherit_step_blobs", task_ids=json_text(self._with_step_blobs))
+            tx.write("inherit_step_blobs", rows=json_text(self._with_step_blobs))
+        if self._with_waits:
+            heirs = SimpleNamespace(task_ids=json_text([*self._with_waits]))
+            tx.save("inherit_waits", heirs)
+            tx.save_any("inherit_questions", [heirs])
+        for first in range(0, len(self._members), CHILDREN_PER_UPDATE_MAX):  # D1 limits a parameter's size
+            members = json_text(self._members[first : first + CHILDREN_PER_UPDATE_MAX])
+            tx.save_any("follow_members", [SimpleNamespace(rows=members)])
         self._write_links(tx)
 
     def _replace_in_waiting_tasks(self, tx: Transaction) -> None:
-        waiters = waiters_of(tx, self._links.lineages, self._selected, WAITING)
-        self._links.load_rows(link.waiter for links in waiters.values() for link in links)
+        waiters = waiters_of(tx, self._links.lineages, self._selected, READY, LEASED, WAITING)
+        serials = {link.waiter for links in waiters.values() for link in links}
+        self._links.load_rows(serials)
+        concurrent = suspensions.of_tasks(tx, serials)
         rows = self._links.rows
         for origin, links in waiters.items():
             new_id = self._selected[origin].new.task_id
             for link in links:
                 waiter = rows[link.waiter]
+                waits = concurrent.get(waiter.serial)
+                if waits is not None and link.is_child:
+                    self._members.append((waiter.task_id, waiter.serial, origin, new_id))
+                elif waiter.state != WAITING or (waits is not None and waits.is_suspended):
+                    continue
                 self._waiters.add(waiter.serial)
                 if link.is_child:
                     self._depths[waiter.task_id] = waiter.depth
@@ -108,7 +141,11 @@ class Succession:
     def _inherit(self, selected: Selected) -> NewTask:
         new_id = selected.new.task_id
         for prerequisite in selected.prerequisites:
-            later = self._selected.get(self._links.lineages.origin(prerequisite.task.serial))
+            origin = self._links.lineages.origin(prerequisite.task.serial)
+            later = self._selected.get(origin)
+            if prerequisite.is_child and new_id in self._with_waits:
+                child_id = prerequisite.task.task_id if later is None else later.new.task_id
+                self._members.append((new_id, selected.source.serial, origin, child_id))
             if later is None or not (
                 prerequisite.is_child or prerequisite.task.serial == later.source.serial
             ):
@@ -118,9 +155,10 @@ class Succession:
                 self._adopt(new_id, later.new.task_id)
             else:
                 self._link(_NewLink(new_id, later.new.task_id, 0), is_pending=True)
+        # A task with concurrent waits starts beside its children, and then declares what it waits for.
         return replace(
             selected.new,
-            pending_children=self._pending[new_id, True],
+            pending_children=0 if new_id in self._with_waits else self._pending[new_id, True],
             pending_deps=self._pending[new_id, False],
             depth=self._depths.setdefault(new_id, 0),
         )
@@ -140,12 +178,13 @@ class Succession:
             self._pending[link.waiter_id, bool(link.is_child)] += is_pending
 
     def _write_links(self, tx: Transaction) -> None:
+        parks = self._inputs | {task_id: source.parks for task_id, source in self._with_waits.items()}
         places = [
             (
                 new.task_id,
                 self._parents.get(new.task_id),
-                new.pending_children,
-                self._inputs.get(new.task_id, 0),
+                self._pending[new.task_id, True],
+                parks.get(new.task_id, 0),
             )
             for new in self._new
         ]

@@ -21,6 +21,7 @@ from tessera.queue.dependencies import Waiter
 from tessera.queue.models import Cancel, TaskView
 from tessera.queue.rows import Descendant, TaskRow
 from tessera.storage.port import Transaction
+from tessera.waits import cleanup
 
 
 class Cancellation(Struct, frozen=True):
@@ -35,13 +36,14 @@ class Cancellation(Struct, frozen=True):
     family: dict[int, TaskRow | Descendant]  # roots and descendants by serial
     waiters: list[Waiter]
     running: dict[int, int]  # number of running model jobs by task serial
+    cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
 
 
 def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
     """Cancel an unfinished task and its unfinished descendants in one transaction.
 
     Tasks that depend on a cancelled task treat it as finished. Running model jobs (LLM calls) are asked to
-    stop.
+    stop. A cancelled durable task gets a clean-up task, which runs its `finally` blocks.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     task = tasks.writable_task(tx, caller, request.task_id)
@@ -63,7 +65,9 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     If `rows` contains both a task and its descendant, only the ancestor goes into the plan's `roots`. The
     descendant is cancelled along with it.
     """
-    under = {row.serial: tx.all("unfinished_under", serial=row.serial) for row in rows}
+    under = {
+        row.serial: tx.all("unfinished_under", serial=row.serial) if row.children else [] for row in rows
+    }
     below = {task.serial for descendants in under.values() for task in descendants}
     roots = [row for row in rows if row.serial not in below]
     family: dict[int, TaskRow | Descendant] = {
@@ -75,8 +79,10 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     awaited = sorted([*named, *(task.serial for task in family.values() if task.dependents)])
     ever_leased = sorted([*named, *(task.serial for task in family.values() if task.fencing_token)])
     family |= {row.serial: row for row in roots}
-    waiters = [task for task in dependencies.awaiting_any(tx, awaited) if task.task.serial not in family]
-    return Cancellation(roots, under, family, waiters, cancelled_jobs.running(tx, ever_leased))
+    waiters = [task for task in dependencies.awaiting(tx, awaited) if task.task.serial not in family]
+    return Cancellation(
+        roots, under, family, waiters, cancelled_jobs.running(tx, ever_leased), cleanup.plan(tx, family)
+    )
 
 
 def write_cancellation(
@@ -86,12 +92,16 @@ def write_cancellation(
     for row in planned.roots:
         tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
-            _cancel_under(tx, key_id, planned.under[row.serial], reason, root=row.task_id)
+            cancel_under(tx, key_id, planned.under[row.serial], reason, root=row.task_id)
+    serials = (task.serial for row in planned.roots for task in (row, *planned.under[row.serial]))
+    cleanup.write(
+        tx, [planned.cleanups[each] for each in serials if each in planned.cleanups], reason, key_id
+    )
     cancelled_jobs.request_stop(tx, planned.running, planned.family, key_id)
     dependencies.release(tx, planned.waiters)
 
 
-def _cancel_under(
+def cancel_under(
     tx: Transaction, key_id: str | None, under: list[Descendant], reason: str, root: str
 ) -> None:
     """Cancel descendant tasks with bulk SQL statements, and record one event for each task."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import accumulate
 
 from msgspec import Raw
@@ -17,7 +17,7 @@ from tessera.core.states import DONE, FAILED, LEASED, STATES
 from tessera.lineage.lineages import Lineages
 from tessera.queue import stored_results, tasks
 from tessera.queue.models import ChildResult, ChildResults, ListChildResults
-from tessera.queue.rows import ChildRow, ChildText, ListedTask
+from tessera.queue.rows import ChildRow, ChildText, ListedTask, TaskRow
 from tessera.storage.port import Transaction
 
 
@@ -36,17 +36,25 @@ def child_results(
     if not originals:
         return ChildResults([], request.after, False)
     lineages = Lineages(tx, (row.serial for row in originals))
-    serials = [lineages.current(row.serial) for row in originals[: request.limit]]
+    current = {row.task_id: lineages.current(row.serial) for row in originals[: request.limit]}
+    page = page_of(tx, caller, parent, current)
+    return ChildResults(page, cursor=originals[len(page) - 1].serial, more=len(page) < len(originals))
+
+
+def page_of(
+    tx: Transaction, caller: Caller, parent: TaskRow, current: Mapping[str, int]
+) -> list[ChildResult]:
+    """Return the results of as many leading children as fit in a page.
+
+    `current` maps each child's original id to the serial of the task that now stands for it.
+    """
+    serials = list(current.values())
     page = _within_page(tx.all("children_numbered", serials=json_text(serials)))
     if parent.state != LEASED or parent.key_id != caller.key_id:  # a lease includes every child's output
         for queue in sorted({child.queue for child in page}):
             grants.require_queue_access(caller, tx.one("queue_numbered", queue=queue).name)
     texts: list[ChildText] = tx.all("child_texts", serials=json_text(serials[: len(page)]))
-    return ChildResults(
-        children=[_result(*each) for each in zip(originals[: len(page)], page, texts, strict=True)],
-        cursor=originals[len(page) - 1].serial,
-        more=len(page) < len(originals),
-    )
+    return [_result(*each) for each in zip(current, page, texts, strict=False)]
 
 
 def _within_page(children: Sequence[ChildRow]) -> list[ChildRow]:
@@ -58,7 +66,7 @@ def _within_page(children: Sequence[ChildRow]) -> list[ChildRow]:
     return [child for child, total in zip(children, totals, strict=True) if total <= PAGE_BYTES_MAX]
 
 
-def _result(original: ListedTask, child: ChildRow, text: ChildText) -> ChildResult:
+def _result(original_id: str, child: ChildRow, text: ChildText) -> ChildResult:
     output, error = NULL, None
     if child.state in FAILED:
         error = text.reason or "no reason was given"
@@ -70,4 +78,4 @@ def _result(original: ListedTask, child: ChildRow, text: ChildText) -> ChildResu
         output = Raw(text.output)
     elif child.state == DONE:
         error = stored_results.DAMAGED
-    return ChildResult(original.task_id, child.task_id, child.kind, STATES[child.state], output, error)
+    return ChildResult(original_id, child.task_id, child.kind, STATES[child.state], output, error)

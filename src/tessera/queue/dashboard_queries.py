@@ -145,7 +145,7 @@ def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Task
 
     Raise an error if the caller may not supply the input, or if the task is no longer waiting for it.
     """
-    task = resumable_task(tx, caller, request.task_id)
+    task, _ = resumable_task(tx, caller, request.task_id)
     if task.due is not None and task.due <= tx.now:
         raise InvalidState("the deadline for answering has passed")
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)

@@ -6,12 +6,12 @@ the read phase, and pass its result to `release` in the write phase.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from types import SimpleNamespace
 
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
-from tessera.core.states import CHILDREN, WAITING
+from tessera.core.states import DEPENDENCIES
 from tessera.queue import tasks, transitions
 from tessera.queue.rows import HeldBack, TaskRow
 from tessera.storage.port import Transaction
@@ -23,23 +23,25 @@ class Waiter(Struct, frozen=True):
     task: TaskRow
     children: int
     dependencies: int
+    wakes: bool | None = None  # for a suspended task: whether the groups that it waits for have ended
+    ended: str | None = None  # for a suspended task: the serials of all finishing tasks, as JSON
 
 
-def awaiting(tx: Transaction, ended: Iterable[TaskRow]) -> list[Waiter]:
-    """Return the tasks that are waiting for any task in `ended`.
-
-    No query runs if none of the ended tasks has a parent or dependents.
-    """
-    return awaiting_any(tx, [task.serial for task in ended if task.parent is not None or task.dependents])
-
-
-def awaiting_any(tx: Transaction, serials: list[int]) -> list[Waiter]:
+def awaiting(tx: Transaction, serials: list[int]) -> list[Waiter]:
     """Return the tasks that are waiting for any task in `serials`, a list of task row numbers."""
     if not serials:
         return []
-    held: list[HeldBack] = tx.all("awaiting", serials=json_text(serials))
+    ended = json_text(serials)
+    held: list[HeldBack] = tx.all("awaiting", serials=ended)
     rows = tasks.numbered(tx, (row.serial for row in held))
-    return [Waiter(rows[row.serial], row.children, row.dependencies) for row in held]
+    has_groups = any(row.is_suspended for row in held)
+    woken = {row.value for row in tx.all("woken_by", serials=ended)} if has_groups else ()
+    return [
+        Waiter(rows[row.serial], row.children, row.dependencies, row.serial in woken, ended)
+        if row.is_suspended
+        else Waiter(rows[row.serial], row.children, row.dependencies)
+        for row in held
+    ]
 
 
 def release(tx: Transaction, waiters: list[Waiter]) -> None:
@@ -47,11 +49,14 @@ def release(tx: Transaction, waiters: list[Waiter]) -> None:
 
     A task that has nothing left to wait for becomes ready.
     """
+    ended = None
     for waiter in waiters:
-        task = waiter.task
-        after = transitions.resolved(task, tx.now, waiter.children, waiter.dependencies)
-        if after.state == WAITING:
+        task, ended = waiter.task, ended or waiter.ended
+        after = transitions.resolved(task, tx.now, waiter.children, waiter.dependencies, waiter.wakes)
+        if after.state == task.state:
             tasks.save(tx, after)
         else:
-            event = "parent_ready" if task.wait_reason == CHILDREN else "dependencies_met"
+            event = "dependencies_met" if task.wait_reason == DEPENDENCIES else "parent_ready"
             tasks.move(tx, task, after, event, None)
+    if ended is not None:
+        tx.save_any("end_members", [SimpleNamespace(serials=ended)])

@@ -149,7 +149,7 @@ def updated_progress(
 
 def questions(tx: Transaction, numbers: Sequence[int]) -> list[Question]:
     """Return the questions that have the given row numbers, with their answers, oldest first."""
-    return [question(row) for row in question_rows(tx, numbers)]
+    return [question(row, tx.now) for row in question_rows(tx, numbers)]
 
 
 def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
@@ -157,9 +157,10 @@ def question_rows(tx: Transaction, numbers: Sequence[int]) -> list[QuestionRow]:
     return tx.all("each_question", questions=json_text(list(numbers))) if numbers else []
 
 
-def question(row: QuestionRow) -> Question:
+def question(row: QuestionRow, now: int) -> Question:
     """Convert a question row to its API model, including the answer if there is one."""
-    answer, author, at, timed_out = row.answer, row.answered_by, row.answered_at, False
+    answer, author, at = row.answer, row.answered_by, row.answered_at
+    timed_out = at is None and row.expires_at is not None and row.expires_at <= now
     if answer is None and row.park_input is not None:
         timed_out = at is None and row.park_input == TIMED_OUT
         if not timed_out:

@@ -38,7 +38,7 @@ def _add_locks(locks: Locks, operation: str, request: Any) -> None:
 
 
 POSTGRES = Hints(
-    pools=_POOLS | dict.fromkeys(("release", "park", "split", "fan_out"), "holding"),
+    pools=_POOLS | dict.fromkeys(("release", "park", "split", "fan_out", "update_waits"), "holding"),
     locks=(_add_locks,),
     sizes={"submit_and_claim": lambda request: len(request.submits)},
     locked_rows=(TaskRow, NamedTask, Descendant),

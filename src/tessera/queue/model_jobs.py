@@ -18,9 +18,9 @@ from tessera.core.limits import SECOND_US, USAGE_BYTES_MAX
 from tessera.core.models import optional_document, raw
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
-from tessera.core.states import CANCEL_REQUESTED, DEAD, JOB_ENDED, LEASED
+from tessera.core.states import CANCEL_REQUESTED, JOB_ENDED, LEASED
 from tessera.core.timestamps import rfc3339
-from tessera.queue import cancelled_jobs, dependencies, failures, leases, overdue, removed_tasks, tasks
+from tessera.queue import cancelled_jobs, endings, failures, leases, overdue, removed_tasks, tasks
 from tessera.queue.models import Job, Jobs, KnownJob, ListJobs, RegisterJob, UpdateJob
 from tessera.queue.rows import JobRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
@@ -92,7 +92,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
         _require_unexpired(tx, task)
         failure = failures.plan(tx, runtime, task, CANCELLED)
         others = cancelled_jobs.running_beside(tx, job)
-    waiters = dependencies.awaiting(tx, [failure.after] if failure and failure.after.state == DEAD else [])
+    ended = endings.plan(tx, [failure.after] if failure else [])
     runtime.reach("update_job.read")
 
     after = dict(
@@ -105,7 +105,7 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     if failure is not None:
         failures.write(tx, failure, caller.key_id)
         cancelled_jobs.request_stop(tx, others, {task.serial: task}, caller.key_id)
-        dependencies.release(tx, waiters)
+        endings.write(tx, ended)
     runtime.reach("update_job.written")
     return _to_model(structs.replace(job, updated_at=tx.now, **after), tx.now)
 

@@ -14,12 +14,12 @@ from functools import partial
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import NEVER_US, OVERDUE_BATCH_MAX
 from tessera.core.runtime import Runtime
-from tessera.core.states import DEAD, LEASED, READY, WAITING
+from tessera.core.states import INPUT, LEASED, READY, WAITING
 from tessera.limits import queue_limits, task_groups
 from tessera.queue import (
     cancel,
     cancelled_jobs,
-    dependencies,
+    endings,
     event_log,
     failures,
     tasks,
@@ -27,6 +27,7 @@ from tessera.queue import (
 )
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
+from tessera.waits import suspensions
 
 LAPSED = "lease lapsed"
 EXPIRED = "expired: the task did not finish before its deadline"
@@ -82,11 +83,11 @@ def settle_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
 def settle_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
     """Dead-letter a ready task whose stored input is corrupt."""
     failure = failures.unreadable(tx, tx.one("task_numbered", serial=serial), UNREADABLE)
-    waiters = dependencies.awaiting(tx, [failure.after])
+    ended = endings.plan(tx, [failure.after])
     runtime.reach("settle.read")
 
     failures.write(tx, failure, None, unreadable=True)
-    dependencies.release(tx, waiters)
+    endings.write(tx, ended)
     runtime.reach("settle.written")
     return 1
 
@@ -107,14 +108,14 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         return _expire(tx, runtime, expired)
     held = [task for task in due if task.state == LEASED and task.expires_at is not None]
     lapsed = [failures.plan(tx, runtime, task, LAPSED) for task in held]
-    waiters = dependencies.awaiting(tx, [item.after for item in lapsed if item.after.state == DEAD])
+    ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
     running = cancelled_jobs.running(tx, [item.before.serial for item in lapsed])
-    startable = [task for task in due if task.state == READY and task.due is not None]
-    # A row may change only once per transaction, so the parks of these tasks time out in the next pass.
-    released = {item.task.serial for item in waiters}
-    parked = [
-        task for task in due if task.state == WAITING and task.due is not None and task.serial not in released
-    ]
+    # The rows of these relatives are about to change, so their timers fire in the next pass.
+    relatives = {*(item.task.serial for item in ended.waiters), *ended.orphans}
+    timed = [task for task in due if task.due is not None and task.serial not in relatives]
+    startable = [task for task in timed if task.state == READY]
+    parked = [task for task in timed if task.state == WAITING]
+    suspended = suspensions.suspended(tx, (task.serial for task in parked))
     runtime.reach("settle.read")
 
     if startable:
@@ -128,9 +129,13 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         if task.serial in running:
             cancelled_jobs.request_stop(tx, {task.serial: running[task.serial]}, {task.serial: task}, holder)
     for task in parked:
+        if task.serial in suspended:
+            event = "park_expired" if task.wait_reason == INPUT else "parent_ready"
+            tasks.move(tx, task, transitions.woken(task, tx.now), event, None)
+            continue
         answer = dict(serial=task.serial, park=task.parks, key_id=None, now=tx.now)
         tx.write("insert_input", input=TIMED_OUT, **answer)
         tasks.move(tx, task, transitions.started(task, tx.now), "park_expired", None, park=task.parks)
-    dependencies.release(tx, waiters)
+    endings.write(tx, ended)
     runtime.reach("settle.written")
     return len(held) + len(startable) + len(parked)

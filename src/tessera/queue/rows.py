@@ -180,6 +180,7 @@ class HeldBack(Row, frozen=True):
     serial: int
     children: int
     dependencies: int
+    is_suspended: int
 
 
 class ListedTask(Row, frozen=True):
@@ -425,6 +426,9 @@ class QuestionRow(Row, frozen=True):
     park_input: str | None
     park_answered_by: str | None
     park_ended_at: int | None
+    wait_key: str | None
+    expires_at: int | None
+    is_withdrawn: int
 
 
 class ProgressRow(Row, frozen=True):

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
@@ -9,6 +13,7 @@ from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import DESCENDANTS_UNFINISHED_MAX, NESTING_LEVELS_MAX
 from tessera.core.names import EFFECT_RANK, LITE
 from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED
 from tessera.limits import resources, task_groups
 from tessera.queue import (
     brief_details,
@@ -42,49 +47,86 @@ def fan_out(tx: Transaction, runtime: Runtime, caller: Caller, request: FanOut) 
 
 
 def _create_children(tx: Transaction, runtime: Runtime, caller: Caller, request: Split | FanOut) -> Children:
-    documents = _briefs(request)
-    parent, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
-    if parent.depth >= NESTING_LEVELS_MAX:
-        raise InvalidRequest(f"children: tasks cannot be nested more than {NESTING_LEVELS_MAX} levels deep")
-    task_ids = tuple(child.task_id or runtime.new_id("t_") for child in request.children)
-    chosen = [child.task_id for child in request.children if child.task_id is not None]
-    if tasks.named(tx, chosen) or removed_tasks.of_tasks(tx, chosen):
-        raise InvalidRequest(
-            "children: the `task_id` of a child is already in use: choose new ids, or omit them"
-        )
-    trace = briefs.trace_of(tx, runtime, parent.task_id)
-    children = [
-        _child(tx, caller, parent, queue, task_ids, index, child, documents[index], trace)
-        for index, child in enumerate(request.children)
-    ]
-    # A workspace's agents cannot enqueue, so this limit is all that bounds the tasks that they create.
-    if isinstance(request, Split) or queue.workspace_id is not None:
-        _check_descendant_limit(tx, parent, len(children))
-    lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
-    unlimited = task_groups.unlimited(tx, children)
-    children, new_requirements = requirements.inherited(tx, parent, children)
+    documents = accepted_briefs(request.children)
+    parent, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    new = NewChildren(tx, runtime, caller, parent, request.children, documents, {})
+    if isinstance(request, Split):
+        _check_descendant_limit(tx, parent, len(documents))
     runtime.reach("split.read")
 
-    tasks.add_lanes(tx, lanes)
-    task_groups.limit(tx, unlimited)
-    requirements.add(tx, new_requirements)
-    event_data = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
-    tasks.add_all(tx, children, "enqueued", caller.key_id, event_data)
-    after = transitions.split(parent, tx.now, len(children))
-    tasks.move(tx, parent, after, "split", caller.key_id, children=len(children))
+    new.write(tx, caller.key_id)
+    after = transitions.split(parent, tx.now, len(documents))
+    tasks.move(tx, parent, after, "split", caller.key_id, children=len(documents))
     runtime.reach("split.written")
-    return Children(children=list(task_ids))
+    return Children(children=[child.task_id for child in new.tasks])
 
 
-def _briefs(request: Split | FanOut) -> list[str]:
+class NewChildren:
+    """The validated children to create for a leased task. The constructor only reads.
+
+    `omitted` has the ids of the entries that must not be created. Its values are the existing tasks that
+    stand for them as dependencies, if any.
+    """
+
+    def __init__(
+        self,
+        tx: Transaction,
+        runtime: Runtime,
+        caller: Caller,
+        parent: TaskRow,
+        entries: Sequence[Child],
+        documents: Sequence[str],
+        omitted: Mapping[str, TaskRow | None],
+    ) -> None:
+        if parent.depth >= NESTING_LEVELS_MAX:
+            raise InvalidRequest(
+                f"children: tasks cannot be nested more than {NESTING_LEVELS_MAX} levels deep"
+            )
+        task_ids = tuple(child.task_id or runtime.new_id("t_") for child in entries)
+        chosen = [child.task_id for child in entries if child.task_id and child.task_id not in omitted]
+        if tasks.named(tx, chosen) or removed_tasks.of_tasks(tx, chosen):
+            raise InvalidRequest(
+                "children: the `task_id` of a child is already in use: choose new ids, or omit them"
+            )
+        queue, trace = tasks.queue_of(tx, parent), briefs.trace_of(tx, runtime, parent.task_id)
+        children = [
+            _child(tx, caller, parent, queue, task_ids, index, child, documents[index], trace)
+            for index, child in enumerate(entries)
+            if task_ids[index] not in omitted
+        ]
+        if omitted:
+            children = [_with_existing_dependencies(child, omitted) for child in children]
+        # A workspace's agents cannot enqueue, so this limit is all that bounds the tasks that they create.
+        if queue.workspace_id is not None:
+            _check_descendant_limit(tx, parent, len(children))
+        self._lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
+        self._unlimited = task_groups.unlimited(tx, children)
+        self._event_data = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
+        self.tasks, self._requirements = requirements.inherited(tx, parent, children)
+
+    def write(self, tx: Transaction, key_id: str | None) -> None:
+        """Insert the children. The parent's row is not changed."""
+        tasks.add_lanes(tx, self._lanes)
+        task_groups.limit(tx, self._unlimited)
+        requirements.add(tx, self._requirements)
+        tasks.add_all(tx, self.tasks, "enqueued", key_id, self._event_data)
+
+
+def accepted_briefs(children: Sequence[Child]) -> list[str]:
     """Validate the children's ids, order and inputs, and return the inputs as canonical JSON."""
-    named = [child.task_id for child in request.children if child.task_id is not None]
+    named = [child.task_id for child in children if child.task_id is not None]
     if len(set(named)) < len(named):
         raise InvalidRequest("children: two children have the same task id")
-    for index, child in enumerate(request.children):
+    for index, child in enumerate(children):
         if child.after and any(not 0 <= earlier < index for earlier in child.after):
             raise InvalidRequest(f"children[{index}].after: must contain only indexes of earlier children")
-    return [briefs.accepted(child.brief, f"children[{i}].brief") for i, child in enumerate(request.children)]
+    return [briefs.accepted(child.brief, f"children[{i}].brief") for i, child in enumerate(children)]
+
+
+def _with_existing_dependencies(child: NewTask, omitted: Mapping[str, TaskRow | None]) -> NewTask:
+    is_pending = {task_id: True for task_id in child.depends_on if task_id not in omitted}
+    is_pending |= {row.task_id: row.state not in ENDED for row in map(omitted.get, child.depends_on) if row}
+    return replace(child, depends_on=tuple(is_pending), pending_deps=sum(is_pending.values()))
 
 
 def _check_descendant_limit(tx: Transaction, parent: TaskRow, children: int) -> None:

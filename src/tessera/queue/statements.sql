@@ -587,14 +587,16 @@ order by q.queue;
 -- row: HeldBack
 -- List the tasks waiting for those in `serials` (a JSON array), with the number of children and dependencies that
 -- each has among them. The unary plus stops the planner from scanning the index of all children.
-select w.serial, sum(w.children) as children, sum(w.dependencies) as dependencies
+select w.serial, sum(w.children) as children, sum(w.dependencies) as dependencies,
+  (select count(*) from task_waits s where s.serial = w.serial and s.suspended_attempt = t.attempts and t.state = 2)
+    as is_suspended
 from (
   select t.parent as serial, 1 as children, 0 as dependencies
   from json_each(:serials) j cross join tasks t on t.serial = j.value where +t.parent is not null
   union all
   select d.dependent, d.is_child, 1 - d.is_child
   from json_each(:serials) j cross join task_deps d on d.dependency = j.value
-) w cross join tasks t on t.serial = w.serial and t.state = 2
+) w cross join tasks t on t.serial = w.serial and (t.state = 2 or (t.state < 2 and t.pending_children > 0))
 group by w.serial order by w.serial;
 
 -- name: unfinished_under_root
@@ -762,7 +764,8 @@ select question as value from questions where serial in (select value from json_
 -- Get questions with their answers, oldest first. `questions` is a JSON array of numbers.
 select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, q.park, q.fencing_token, q.worker,
   q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
-  q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at
+  q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at,
+  q.wait_key, q.expires_at, q.is_withdrawn
 from json_each(:questions) j cross join questions q on q.question = j.value
   cross join tasks t on t.serial = q.serial cross join queues u on u.queue = q.queue
   cross join lanes l on l.lane = t.lane left join keys k on k.key_id = q.answer_key

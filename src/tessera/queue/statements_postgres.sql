@@ -395,7 +395,9 @@ for no key update of t skip locked;
 -- row: HeldBack
 -- List the tasks waiting for those in `serials` (a JSON array), with the number of children and dependencies that
 -- each has among them. The offset stops the planner from scanning all waiting tasks.
-select w.serial, sum(w.children)::bigint as children, sum(w.dependencies)::bigint as dependencies
+select w.serial, sum(w.children)::bigint as children, sum(w.dependencies)::bigint as dependencies,
+  (select count(*) from task_waits s where s.serial = w.serial and s.suspended_attempt = t.attempts and t.state = 2)
+    as is_suspended
 from (
   select t.parent as serial, 1 as children, 0 as dependencies
   from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.serial = j.value::bigint
@@ -403,8 +405,10 @@ from (
   union all
   select d.dependent, d.is_child, 1 - d.is_child
   from json_array_elements_text(cast(:serials as json)) j (value) join task_deps d on d.dependency = j.value::bigint
-) w join lateral (select from tasks t where t.serial = w.serial and t.state = 2 offset 0) t on true
-group by w.serial order by w.serial;
+) w join lateral (
+  select t.state, t.attempts from tasks t
+  where t.serial = w.serial and (t.state = 2 or (t.state < 2 and t.pending_children > 0)) offset 0) t on true
+group by w.serial, t.state, t.attempts order by w.serial;
 
 -- name: cancel_tasks
 -- Cancel the unfinished tasks in `serials` (a JSON array).
@@ -554,7 +558,8 @@ order by q.question desc limit :limit;
 -- Get questions with their answers, oldest first. `questions` is a JSON array of numbers.
 select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, q.park, q.fencing_token, q.worker,
   q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
-  q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at
+  q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at,
+  q.wait_key, q.expires_at, q.is_withdrawn
 from json_array_elements_text(cast(:questions as json)) j (value) join questions q on q.question = j.value::bigint
   join tasks t on t.serial = q.serial join queues u on u.queue = q.queue
   join lanes l on l.lane = t.lane left join keys k on k.key_id = q.answer_key

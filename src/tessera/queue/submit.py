@@ -17,9 +17,9 @@ from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, NotFound, StaleLease, TesseraError
 from tessera.core.limits import ERROR_BYTES_MAX, OUTPUT_BYTES_MAX
 from tessera.core.runtime import Runtime
-from tessera.core.states import ENDED, STATES
+from tessera.core.states import STATES
 from tessera.core.timestamps import rfc3339
-from tessera.queue import dependencies, event_log, failures, leases, removed_tasks, tasks, transitions
+from tessera.queue import endings, event_log, failures, leases, removed_tasks, tasks, transitions
 from tessera.queue.failures import Failure
 from tessera.queue.models import Receipt, Submit, SubmitBatch, Submitted
 from tessera.queue.rows import ResultRow, TaskRow
@@ -49,7 +49,7 @@ class SubmitGroup:
     def __init__(self, tx: Transaction, requests: Sequence[tuple[Caller, Submit]]) -> None:
         self.outcomes: list[Receipt | TesseraError] = []  # one per request
         self.ended: list[PlannedSubmit] = []
-        self.waiters: list[dependencies.Waiter] = []  # the tasks that wait for the ended tasks
+        self.endings = endings.NONE  # the changes to the relatives of the ended tasks
         self.submitted: set[int] = set()  # serials of the tasks submitted so far
         self.permitted: tuple[Caller, int, str] | None = None  # the last caller, queue and kind to pass
         task_ids, keys = [], []
@@ -72,7 +72,7 @@ class SubmitGroup:
         """Save the validated results, and unblock the parents and dependents of the finished tasks."""
         if self.ended:
             _write(tx, self.ended)
-            dependencies.release(tx, self.waiters)
+            endings.write(tx, self.endings)
         runtime.reach("submit.written")
 
 
@@ -96,8 +96,7 @@ def plan(tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, Sub
             lapsed.append(overdue.settle)
     if lapsed:
         raise Overdue(*lapsed)
-    finished = [planned.after for planned in group.ended if planned.after.state in ENDED]
-    group.waiters = dependencies.awaiting(tx, finished)
+    group.endings = endings.plan(tx, [planned.after for planned in group.ended])
     runtime.reach("submit.read")
     return group
 

@@ -89,7 +89,7 @@ def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
     claim is a retry, because a retry returns the original claim's live leases.
     """
     keys = {request.idempotency_key for _, request in claims} - {None}
-    return bool(submits.waiters) or any(
+    return bool(submits.endings.waiters or submits.endings.orphans) or any(
         planned.failure is not None or planned.before.claim_key in keys for planned in submits.ended
     )
 
@@ -111,9 +111,12 @@ def _lease_afterwards(
         (caller, similar_claims.claim_of(without_claim(each) if type(each) is BehindWaitingClaims else each))
         for caller, each in requests
     ]
-    changed = [*(planned.before for planned in written.ended), *(waiter.task for waiter in written.waiters)]
+    changed = [
+        *(planned.before for planned in written.ended),
+        *(waiter.task for waiter in written.endings.waiters),
+    ]
     # Changing a task that uses resources locks their rows, which a claim must lock last.
-    exclusive = any(task.uses is not None for task in changed)
+    exclusive = bool(written.endings.orphans) or any(task.uses is not None for task in changed)
     claimed = tx.follow_up(partial(_lease, tx, runtime, claims, schedules), exclusive=exclusive)
     return claimed or [None] * len(claims)
 

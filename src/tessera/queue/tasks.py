@@ -18,7 +18,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
-from tessera.core.states import ENDED, INPUT, LEASED, NEW, READY, WAITING
+from tessera.core.states import ENDED, LEASED, NEW, READY, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.limits import reservations, task_groups
 from tessera.lineage import lineages
@@ -317,7 +317,7 @@ def add_all(
 
 def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
     """Convert a task row to its API model. The input (`brief`) is null if the caller may not see it."""
-    leased, parked = task.state == LEASED, task.state == WAITING and task.wait_reason == INPUT
+    leased = task.state == LEASED
     brief = briefs.intact(tx, task) if shows_brief(caller, task) else None
     return TaskView(
         task_id=task.task_id,
@@ -346,7 +346,7 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
         not_before=rfc3339_or_none(task.not_before),
         park_reason=task.park_reason,
         parked_by=task.parked_by,
-        resume_at=rfc3339_or_none(task.due) if parked else None,
+        resume_at=rfc3339_or_none(task.due) if task.state == WAITING else None,
         last_error=task.last_error,
         cancel_reason=task.cancel_reason,
         requeued_from=id_of(tx, task.requeued_from),

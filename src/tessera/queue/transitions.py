@@ -204,20 +204,58 @@ def split(task: TaskRow, now: int, children: int) -> TaskRow:
     return replace(
         _with_state(task, now, WAITING),
         wait_reason=CHILDREN,
-        pending_children=children,
+        pending_children=task.pending_children + children,
         children=task.children + children,
     )
 
 
-def resolved(task: TaskRow, now: int, children: int, dependencies: int) -> TaskRow:
+def recounted(task: TaskRow, created: int, cancelled: int, asked: int, *, resets: bool) -> TaskRow:
+    """Update a leased task's counts of children, questions and failures, ahead of another transition."""
+    return replace(
+        task,
+        children=task.children + created,
+        pending_children=task.pending_children + created - cancelled,
+        parks=task.parks + asked,
+        failures=0 if resets else task.failures,
+    )
+
+
+def revised(task: TaskRow) -> TaskRow:
+    """Return the next revision of a row whose state does not change."""
+    return replace(task, revision=task.revision + 1)
+
+
+def suspended(
+    task: TaskRow, now: int, wake_in: float | None, question: str | None = None, asked_by: str | None = None
+) -> TaskRow:
+    """End a lease and make the task wait for input if it has a `question`, or else for children."""
+    return replace(
+        _with_state(task, now, WAITING),
+        wait_reason=CHILDREN if question is None else INPUT,
+        due=None if wake_in is None else now + round(wake_in * SECOND_US),
+        park_reason=question,
+        parked_by=asked_by,
+    )
+
+
+def woken(task: TaskRow, now: int) -> TaskRow:
+    """Make a waiting task ready, even if it has unfinished children."""
+    due = None if task.not_before is None else _if_future(task.not_before, now)
+    return replace(_with_state(task, now, READY), due=due)
+
+
+def resolved(task: TaskRow, now: int, children: int, dependencies: int, wakes: bool | None = None) -> TaskRow:
     """Reduce a task's counts of unfinished children and dependencies by the given amounts.
 
-    When both counts reach zero, the task becomes ready, unless it is parked (waiting for input).
+    When both counts reach zero, the task becomes ready, unless it is parked (waiting for input). For a
+    suspended task, `wakes` decides instead.
     """
     children, dependencies = task.pending_children - children, task.pending_deps - dependencies
     updated = replace(task, pending_children=children, pending_deps=dependencies)
-    if task.wait_reason == INPUT:
-        return replace(updated, revision=task.revision + 1)
+    if wakes:
+        return woken(updated, now)
+    if wakes is not None or task.wait_reason in (INPUT, None):
+        return revised(updated)
     return started(updated, now)
 
 
@@ -232,7 +270,7 @@ def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
         pending_children=task.pending_children + children,
         pending_deps=task.pending_deps + dependencies,
     )
-    return more if task.wait_reason == INPUT else replace(more, wait_reason=_wait_reason(more))
+    return more if task.wait_reason in (INPUT, None) else replace(more, wait_reason=_wait_reason(more))
 
 
 def started(task: TaskRow, now: int) -> TaskRow:
@@ -242,8 +280,7 @@ def started(task: TaskRow, now: int) -> TaskRow:
     """
     if (reason := _wait_reason(task)) is not None:
         return replace(_with_state(task, now, WAITING), wait_reason=reason)
-    due = None if task.not_before is None else _if_future(task.not_before, now)
-    return replace(_with_state(task, now, READY), due=due)
+    return woken(task, now)
 
 
 def edited(

@@ -98,6 +98,8 @@ class TaskRowCounts(Row, frozen=True):
     transcripts: int
     steps: int
     step_blobs: int
+    task_waits: int
+    group_members: int
     dependents: int
     dependencies: int
 

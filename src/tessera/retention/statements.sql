@@ -117,6 +117,9 @@ select (select count(*) from json_each(:serials) j cross join briefs b on b.seri
     as transcripts,
   (select count(*) from json_each(:serials) j cross join steps b on b.serial = j.value and b.number = 1) as steps,
   (select count(*) from json_each(:serials) j cross join step_blobs b on b.serial = j.value) as step_blobs,
+  (select count(*) from json_each(:serials) j cross join task_waits b on b.serial = j.value) as task_waits,
+  (select count(*) from group_members b where b.serial in (select value from json_each(:serials))
+   or b.child in (select value from json_each(:serials))) as group_members,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependency = j.value) as dependents,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependent = j.value
    where b.dependency not in (select value from json_each(:serials))) as dependencies;
@@ -439,3 +442,12 @@ delete from transcripts where serial in (select value from json_each(:serials));
 select count(*) as number, min(t.updated_at) as oldest_at
 from lanes a cross join json_each('[3,4,5]') s cross join tasks t on t.lane = a.lane and t.state = s.value
 where a.queue = :queue and t.updated_at <= :until and exists (select 1 from transcripts b where b.serial = t.serial);
+
+-- name: remove_task_waits
+-- Delete the suspension records of the given tasks (a JSON array of serials).
+delete from task_waits where serial in (select value from json_each(:serials));
+
+-- name: remove_group_members
+-- Delete the group memberships in which the given tasks (a JSON array of serials) are parents or children.
+delete from group_members where serial in (select value from json_each(:serials))
+  or child in (select value from json_each(:serials));

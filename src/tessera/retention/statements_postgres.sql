@@ -100,6 +100,10 @@ select (select count(*) from json_array_elements_text(cast(:serials as json)) j 
     on b.serial = j.value::bigint and b.number = 1) as steps,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join step_blobs b
     on b.serial = j.value::bigint) as step_blobs,
+  (select count(*) from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join task_waits b on b.serial = j.value) as task_waits,
+  (select count(*) from group_members b where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
+   or b.child = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as group_members,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
     on b.dependency = j.value::bigint) as dependents,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
@@ -303,3 +307,12 @@ select count(*) as number, min(t.updated_at) as oldest_at
 from lanes a join unnest(array[3, 4, 5]) s (state) on true join tasks t on t.lane = a.lane and t.state = s.state
   join lateral (select 1 from transcripts b where b.serial = t.serial limit 1) x on true
 where a.queue = :queue and t.updated_at <= :until;
+
+-- name: remove_task_waits
+-- Delete the suspension records of the given tasks (a JSON array of serials).
+delete from task_waits where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
+-- name: remove_group_members
+-- Delete the group memberships in which the given tasks (a JSON array of serials) are parents or children.
+delete from group_members where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
+  or child = any (array(select json_array_elements_text(cast(:serials as json))::bigint));

@@ -31,6 +31,7 @@ _TASK_TABLES: Final = {
     "task_edits": "remove_task_edits", "task_keys": "remove_task_keys",
     "missing_inputs": "remove_missing_inputs", "transcripts": "remove_transcripts",
     "steps": "remove_steps", "step_blobs": "remove_step_blobs",
+    "task_waits": "remove_task_waits", "group_members": "remove_group_members",
     "results": "remove_results", "dependents": "remove_dependents", "dependencies": "remove_dependencies",
 }  # fmt: skip
 

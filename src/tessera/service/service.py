@@ -223,7 +223,7 @@ class Service:
         self, request: Request, target: Target, path_params: dict[str, str], fields: dict[str, str]
     ) -> Model:
         row = target.row
-        if row.reads:
+        if row.method == "GET":
             return params_from_url(row, path_params, fields, request.headers)
         body = await self._body(request)
         return params_from_body(row, path_params, fields, request.headers, body)

@@ -9,6 +9,8 @@ from msgspec import Meta
 from tessera.core import limits, names
 from tessera.core.models import NULL, After, Answer, Document, KnownId, Limit, Model, Token
 from tessera.files.models import Sha256
+from tessera.queue.models import ChildResult
+from tessera.waits.models import WaitName
 
 StepKind = Literal["step", "sleep", "internal"]
 StepKey = Annotated[str, Meta(pattern=names.STEP_KEY_PATTERN)]
@@ -63,6 +65,7 @@ class ReadSteps(Model, frozen=True):
     task_id: KnownId
     after: After = 0
     limit: Limit = limits.PAGE_DEFAULT
+    from_last: StepKey | None = None
 
 
 class Step(Answer, frozen=True):
@@ -110,3 +113,26 @@ class ReadStepBlob(Model, frozen=True):
     task_id: KnownId
     sha256: Sha256
     range: str | None = None
+
+
+class ListGroupResults(Model, frozen=True):
+    """A request for a page of the children in some groups. `after` is the `cursor` of the previous page."""
+
+    task_id: KnownId
+    groups: Annotated[list[WaitName], Meta(max_length=limits.PAGE_MAX)]
+    after: After = 0
+    limit: Limit = limits.PAGE_MAX
+
+
+class GroupResult(ChildResult, frozen=True):
+    """The outcome of a child. `exact` is a done child's last step, if its key starts with `result:`."""
+
+    exact: Step | None
+
+
+class GroupResults(Answer, frozen=True):
+    """A page of the children in some groups, oldest first. If `more` is true, continue after `cursor`."""
+
+    children: list[GroupResult]
+    cursor: int
+    more: bool

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from types import SimpleNamespace
 from typing import Final
 
@@ -64,9 +65,15 @@ def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
 def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps) -> Steps:
     """Return a page of a task's steps, in the order in which they were recorded.
 
+    With `from_last`, the steps before the one with the greatest key that has this prefix are skipped.
+
     A page ends after about 2 MiB. A caller whose API key is limited to one tenant must hold the task's lease.
     """
     serial, after = access.readable_task(tx, caller, request.task_id).serial, request.after
+    if (prefix := request.from_last) is not None:
+        greatest = prefix.ljust(limits.STEP_NAME_CHARS_MAX, chr(sys.maxunicode))
+        if start := tx.one("last_step_with_prefix", serial=serial, first=prefix, last=greatest):
+            after = max(after, start.number - 1)
     sizes = tx.all("step_sizes", serial=serial, after=after, limit=request.limit + 1)
     count = text_sizes.fitting((row.size for row in sizes[: request.limit]), limits.STEP_PAGE_BYTES_MAX)
     last = sizes[count - 1].number if count else after

@@ -42,3 +42,18 @@ class StepBlobRow(Row, frozen=True):
     size: int
     upload: str | None
     is_used: int
+
+
+class LastStep(StepRow, frozen=True):
+    """A task's last step, with the task's serial."""
+
+    serial: int
+
+
+class GroupedChild(Row, frozen=True):
+    """A child in a group. `step_size` is the size of the step that holds its exact result, if it has one."""
+
+    origin: int
+    original_id: str
+    child: int
+    step_size: int | None

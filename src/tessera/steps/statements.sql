@@ -33,3 +33,30 @@ select serial, sha256, size, upload, is_used from step_blobs where serial = :ser
 insert into step_blobs (serial, sha256, size, upload, is_used) values (:serial, :sha256, :size, :upload, :is_used)
 on conflict (serial, sha256) do update set upload = excluded.upload, is_used = excluded.is_used
 where step_blobs.is_used = 0;
+
+-- name: last_step_with_prefix
+-- row: StepSize
+-- Get the step with the greatest key from `first` to `last`.
+select number, size from steps where serial = :serial and key >= :first and key <= :last order by key desc limit 1;
+
+-- name: grouped_children
+-- row: GroupedChild
+-- List a page of a task's children in the groups `names` (a JSON array), oldest first.
+select p.origin, o.task_id as original_id, p.child,
+  (select case when substr(s.key, 1, 7) = 'result:' and t.state = 3 then s.size end
+   from steps s where s.serial = p.child order by s.number desc limit 1) as step_size
+from (
+  select m.origin, m.child
+  from json_each(:names) j cross join group_members m on m.serial = :serial and m.name = j.value and m.origin > :after
+  order by m.origin limit :limit
+) p cross join tasks o on o.serial = p.origin cross join tasks t on t.serial = p.child
+order by p.origin;
+
+-- name: last_steps
+-- row: LastStep
+-- Get the last step of each task in `serials` (a JSON array).
+select s.number, s.attempt, s.is_inherited, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
+  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, cast(s.blobs as blob) as blobs,
+  cast(s.detail as blob) as detail, cast(s.output as blob) as output, s.serial
+from json_each(:serials) j cross join steps s on s.serial = j.value
+  and s.number = (select max(number) from steps where serial = j.value);

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import hashlib
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 from msgspec import Raw, structs
 
 from tessera.core import limits, text_sizes
-from tessera.core.canonical_json import LEVELS_MAX, call_on_fresh_stack, json_text
+from tessera.core.canonical_json import LEVELS_MAX, call_on_fresh_stack, json_text, step_hash
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.timestamps import rfc3339
 from tessera.steps.models import NewStep, Step
 from tessera.steps.rows import StepRow
-
-_OVERHEAD_BYTES: Final = 1_000  # the fields of a step that are not measured, with their names
 
 
 def columns(step: NewStep, where: str) -> dict[str, Any]:
@@ -30,8 +27,12 @@ def columns(step: NewStep, where: str) -> dict[str, Any]:
         raise InvalidRequest(f"{where}output: a step can have `output` or `blobs`, but not both")
     blobs = json_text(step.blobs).encode()
     return structs.asdict(step) | {
-        "size": len(blobs) + len(detail) + len(output) + len((step.error or "").encode()) + _OVERHEAD_BYTES,
-        "sha256": _digest(step.key, blobs, detail, output),
+        "size": len(blobs)
+        + len(detail)
+        + len(output)
+        + len((step.error or "").encode())
+        + limits.STEP_OVERHEAD_BYTES,
+        "sha256": step_hash(step.key, blobs, detail, output),
         "blobs": blobs.decode(),
         "detail": detail.decode(),
         "output": output.decode(),
@@ -40,7 +41,7 @@ def columns(step: NewStep, where: str) -> dict[str, Any]:
 
 def is_intact(row: StepRow) -> bool:
     """Return True if a step's key, blob list, detail and output still match its stored hash."""
-    return _digest(row.key, row.blobs, row.detail, row.output) == row.sha256
+    return step_hash(row.key, row.blobs, row.detail, row.output) == row.sha256
 
 
 def shown(row: StepRow) -> Step:
@@ -68,10 +69,6 @@ def shown(row: StepRow) -> Step:
         recorded_at=rfc3339(row.recorded_at),
         inherited=bool(row.is_inherited),
     )
-
-
-def _digest(key: str, *documents: bytes) -> str:
-    return hashlib.sha256(b"\0".join((key.encode(), *documents))).hexdigest()
 
 
 def _verbatim(document: Raw, where: str, bytes_max: int) -> bytes:

@@ -41,6 +41,7 @@ FEATURES = (
     "queue",
     "limits",
     "lineage",
+    "waits",
     "schedules",
     "handover",
     "transcripts",

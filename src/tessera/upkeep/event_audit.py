@@ -33,7 +33,7 @@ def _rules() -> dict[int, tuple[int, int]]:
             previous, possible = rules.get(event, (0, 0))
             rules[event] = previous | source, possible | _BIT[STATES[after]]
     leased, failing = _BIT[STATES[LEASED]], _BIT[_FAILING]
-    rules["heartbeat"] = rules["renewed"] = leased, leased
+    rules["heartbeat"] = rules["renewed"] = rules["failures_reset"] = leased, leased
     rules["lease_lapsed"] = leased, failing
     rules["submitted"] = leased, _BIT[STATES[DONE]] | failing
     rules["imported"] = _BIT[_NOTHING], sum(_BIT[state] for state in STATES)
@@ -152,7 +152,8 @@ class Audit:
             yield item, f"has {task.attempts} attempts, but the event log has {history.claims} claims"
         if task.failures != history.failures:
             yield item, f"has {task.failures} failures, but the event log has {history.failures}"
-        if task.parks < history.parks or (task.parks > history.parks and not history.is_successor):
+        has_inherited = task.parks > history.parks and history.is_successor
+        if task.parks != history.parks and not (has_inherited or task.has_waits):
             yield item, f"has {task.parks} parks, but the event log has {history.parks}"
         if task.fencing_token < history.token:
             yield item, f"has fencing token {task.fencing_token}, but {history.token} was already issued"
@@ -171,6 +172,8 @@ class Audit:
                 f"({name}) is not valid for task {event.task_id}, which was {_state_names(history.possible)}",
             )
         history.failures += event.type in _FAILURES and bool(history.possible & _MAY_FAIL)
+        if name == "failures_reset":
+            history.failures = 0
         history.possible = after
         history.imported = history.imported or event.type == _IMPORTED
         history.is_successor = history.is_successor or event.type == _REQUEUED

@@ -57,6 +57,7 @@ class TaskToCheck(Row, frozen=True):
     failures: int
     parks: int
     fencing_token: int
+    has_waits: int = 0  # 1 if the task uses `update_waits`, so that `parks` counts questions, not events
 
 
 class Sizes(Row, frozen=True):

@@ -191,15 +191,16 @@ select 'task ' || t.task_id as thing,
   case when (t.state = 2) <> (t.wait_reason is not null) then 'has a wait reason that does not match its state'
   when t.wait_reason = 0 and t.pending_children = 0 then 'is waiting for children, but none is pending'
   when t.wait_reason = 1 and t.pending_deps = 0 then 'is waiting for dependencies, but none is pending'
-  when t.due is not null and t.state <> 0 and coalesce(t.wait_reason, -1) <> 2
+  when t.due is not null and t.state <> 0 and coalesce(t.wait_reason, -1) <> 2 and s.serial is null
   then 'has a due time, but is neither delayed nor parked'
   else 'was parked ' || t.parks || ' times, which does not match its inputs' end as says
-from tasks t
+from tasks t left join task_waits w on w.serial = t.serial
+  left join task_waits s on s.serial = t.serial and s.suspended_attempt = t.attempts and t.state = 2
 where (t.state = 2) <> (t.wait_reason is not null)
    or (t.wait_reason = 0 and t.pending_children = 0)
    or (t.wait_reason = 1 and t.pending_deps = 0)
-   or (t.due is not null and t.state <> 0 and coalesce(t.wait_reason, -1) <> 2)
-   or (t.state < 3 and (select count(*) from task_inputs i where i.serial = t.serial)
+   or (t.due is not null and t.state <> 0 and coalesce(t.wait_reason, -1) <> 2 and s.serial is null)
+   or (t.state < 3 and w.serial is null and (select count(*) from task_inputs i where i.serial = t.serial)
        <> t.parks - (case when t.state = 2 and t.wait_reason = 2 then 1 else 0 end))
    or (t.parks > 0 and exists (select 1 from task_inputs i where i.serial = t.serial and i.park > t.parks));
 
@@ -213,8 +214,9 @@ where e.seq > :after order by e.seq limit :limit;
 -- name: tasks_to_check
 -- row: TaskToCheck
 -- A page of tasks, with the fields that can be checked against the event log.
-select serial, task_id, state, attempts, failures, parks, fencing_token from tasks
-where serial > :after order by serial limit :limit;
+select serial, task_id, state, attempts, failures, parks, fencing_token,
+  (select count(*) from task_waits w where w.serial = tasks.serial) as has_waits
+from tasks where serial > :after order by serial limit :limit;
 
 -- name: record_chains_wrong
 -- row: ProblemRow

@@ -30,6 +30,6 @@ def http_errors(row: Row) -> frozenset[ErrorClass]:
         classes.add(errors.Forbidden)  # wrong or missing edge secret
     if row.needs != "nothing":
         classes.add(errors.RateLimited)  # too many invalid API keys
-    if not row.reads:
+    if row.method != "GET":
         classes.add(errors.UnsupportedMedia)
     return frozenset(classes)

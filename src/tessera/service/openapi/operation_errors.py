@@ -49,6 +49,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "get_blob": "Forbidden NotFound RangeNotSatisfiable Unavailable",
     "get_object": "Forbidden NotFound RangeNotSatisfiable Unavailable",
     "get_record": "Forbidden NotFound",
+    "group_results": "Forbidden NotFound",
     "handover": "Forbidden NotFound",
     "heartbeat": "Forbidden NotFound ScopeDenied StaleLease",
     "import_entries": "ScopeDenied",
@@ -115,6 +116,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "transcript": "Forbidden NotFound",
     "update_job": "Forbidden InvalidState NotFound ScopeDenied",
     "update_statistics": "ScopeDenied",
+    "update_waits": "Forbidden NotFound ScopeDenied StaleLease",
     "workspace": "NotFound",
     "workspace_secret": "NotFound ScopeDenied",
 }

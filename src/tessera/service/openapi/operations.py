@@ -48,7 +48,7 @@ class Operations:
             "security": [{}] if row.needs == "nothing" else SECURITY,
             "parameters": self._parameters(rows),
         }
-        if not row.reads:
+        if row.method != "GET":
             operation["requestBody"] = self._body(row)
         return {**operation, "responses": self._responses.of(rows)}
 
@@ -61,7 +61,8 @@ class Operations:
             if variant.flag is not None:
                 text = f"Instead: {_lower(_summary(variant))}."
                 found.append({"name": variant.flag, "in": "query", "description": text, "schema": _FLAG})
-            for field in structs.fields(variant.ask) if variant.reads or variant.body == "bytes" else ():
+            is_in_url = variant.method == "GET" or variant.body == "bytes"
+            for field in structs.fields(variant.ask) if is_in_url else ():
                 if field.encode_name not in {*described, variant.header}:
                     described.add(field.encode_name)
                     found.append(self._parameter(variant, "query", field, field.required))

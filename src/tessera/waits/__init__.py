@@ -1,0 +1,4 @@
+"""Concurrent waits: a task that waits for groups of children, questions and a timer at the same time.
+
+Why: docs/decisions/waits.md
+"""

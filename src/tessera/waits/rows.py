@@ -1,0 +1,39 @@
+"""Row types returned by the statements in `statements.sql`."""
+
+from __future__ import annotations
+
+from tessera.core.rows import Row
+
+
+class WaitsRow(Row, frozen=True):
+    """A task that uses `update_waits`. `is_suspended` is 1 if its last lease ended with a suspension."""
+
+    serial: int
+    is_suspended: int
+    needs_cleanup: int
+
+
+class MemberRow(Row, frozen=True):
+    """A child in the group `name`. `origin` is the first task of its lineage, and `child` the current one."""
+
+    origin: int
+    name: str
+    child: int
+    state: int
+    updated_at: int
+
+
+class KeyedQuestion(Row, frozen=True):
+    """A question that was asked with `update_waits`."""
+
+    question: int
+    question_id: str
+    wait_key: str
+    park: int
+    key_id: str | None
+    text: str
+    answer_schema: str | None
+    expires_at: int | None
+    is_withdrawn: int
+    answer: str | None
+    answered_at: int | None

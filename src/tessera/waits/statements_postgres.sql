@@ -1,0 +1,105 @@
+-- name: waits_of
+-- row: WaitsRow
+-- List the tasks in `serials` (a JSON array) that use `update_waits`.
+select w.serial, case when w.suspended_attempt = t.attempts then 1 else 0 end as is_suspended, w.needs_cleanup
+from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join task_waits w on w.serial = j.value join tasks t on t.serial = w.serial;
+
+-- name: children_among
+-- row: Scalar
+-- List the tasks in `serials` (a JSON array) that are a task's own or inherited children.
+select t.serial as value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join tasks t on t.serial = j.value
+where t.parent = :serial
+  or (select d.is_child from task_deps d where d.dependency = t.serial and d.dependent = :serial) = 1;
+
+-- name: members_of_groups
+-- row: MemberRow
+-- List a task's children in the groups `names` (a JSON array). An unfinished child is reported as ready and without a
+-- time, so that claiming it is not a conflict on D1.
+select m.origin, m.name, m.child, case when t.state < 3 then 0 else t.state end as state,
+  case when t.state < 3 then 0 else t.updated_at end as updated_at
+from json_array_elements_text(cast(:names as json)) j (value)
+  join group_members m on m.serial = :serial and m.name = j.value
+  join tasks t on t.serial = m.child;
+
+-- name: join_groups
+-- Put children in groups. `rows` is a JSON array of [child's id, group, origin], where a new child has no origin.
+insert into group_members (serial, origin, name, child)
+select cast(:serial as bigint), coalesce(cast(j.value ->> 2 as bigint), t.serial), j.value ->> 1, t.serial
+from json_array_elements(cast(:rows as json)) j (value)
+  join tasks t on t.task_id = j.value ->> 0 where true
+on conflict (serial, origin) do update set name = excluded.name, child = excluded.child;
+
+-- name: ignore_other_groups
+-- Stop the groups that are not in `names` (a JSON array) from waking a task.
+update group_members set wake_set = null
+where serial = :serial and wake_set >= '' and name not in (select json_array_elements_text(cast(:names as json)));
+
+-- name: await_groups
+-- Let the groups in `names` (a JSON array) wake a task: together if `wake_set` is given, or else each by itself.
+update group_members set wake_set = n.wake_set, is_pending = n.is_pending
+from (
+  select m.origin, coalesce(:wake_set, m.name) as wake_set, case when t.state < 3 then 1 else 0 end as is_pending
+  from json_array_elements_text(cast(:names as json)) j (value)
+  join group_members m on m.serial = :serial and m.name = j.value
+    join tasks t on t.serial = m.child
+  where m.wake_set is distinct from coalesce(:wake_set, m.name) or (m.is_pending = 1) <> (t.state < 3)
+) n where group_members.serial = :serial and group_members.origin = n.origin;
+
+-- name: woken_by
+-- row: Scalar
+-- List the tasks that have a wake set whose last pending members are in `serials` (a JSON array).
+select s.serial as value from (
+  select m.serial, m.wake_set
+  from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join group_members m on m.child = j.value and m.wake_set is not null
+  group by m.serial, m.wake_set
+) s where (
+  select o.child from group_members o where o.serial = s.serial and o.wake_set = s.wake_set and o.is_pending = 1
+    and o.child not in (select json_array_elements_text(cast(:serials as json))::bigint)
+  order by o.child desc limit 1) is null;
+
+-- name: end_members
+-- Record that the awaited children in `serials` (a JSON array) have ended.
+update group_members set is_pending = 0
+where child = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and wake_set is not null;
+
+-- name: questions_keyed
+-- row: KeyedQuestion
+-- Get a task's questions with the keys in `keys` (a JSON array).
+select q.question, q.question_id, q.wait_key, q.park, q.key_id, q.text, q.answer_schema, q.expires_at, q.is_withdrawn,
+  q.answer, q.answered_at
+from json_array_elements_text(cast(:keys as json)) j (value)
+  join questions q on q.serial = :serial and q.wait_key = j.value;
+
+-- name: toggle_questions
+-- Withdraw the listed questions in `questions` (a JSON array of numbers), and list the withdrawn ones again.
+update questions set is_withdrawn = 1 - is_withdrawn
+where question = any (array(select json_array_elements_text(cast(:questions as json))::bigint));
+
+-- name: needing_cleanup
+-- row: TitleRow
+-- List the durable tasks in `serials` (a JSON array) that need a clean-up task when they are cancelled.
+select b.serial, b.title, null as beginning
+from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
+  join steps s on s.serial = j.value and s.key = 'format' and s.kind = 'internal'
+  join tasks t on t.serial = s.serial join briefs b on b.serial = s.serial
+where not exists (select 1 from steps c where c.serial = t.serial and c.key = 'cancelled')
+  and not exists (
+    select 1 from task_waits w where w.serial = t.serial and w.suspended_attempt = t.attempts and w.needs_cleanup = 0);
+
+-- name: insert_keyed_question
+-- Insert a question of `update_waits`.
+insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
+                       wait_key, expires_at)
+select :question_id, t.serial, t.queue, :park, t.fencing_token, :worker, :key_id, :text, :answer_schema, :now,
+  :wait_key, :expires_at
+from tasks t where t.serial = :serial;
+
+-- name: insert_cancelled_step
+-- Append the step that marks a clean-up task.
+insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, sha256, blobs, detail, output)
+select t.serial, 1 + (select max(number) from steps where serial = t.serial), :size, :attempt, 1, t.created_at,
+  'cancelled', 'cancelled', 'internal', :sha256, '[]', :detail, :output
+from tasks t where t.task_id = :task_id;

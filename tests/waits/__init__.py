@@ -1,0 +1,1 @@
+"""Tests of concurrent waits and of clean-up after cancellation."""
