@@ -12,8 +12,9 @@ import pytest
 
 from tessera.durable.context import record_cost
 from tessera.durable.errors import ApprovalTimeout
+from tessera.durable.execution import Policy
 from tessera.durable.run import run_async, run_sync
-from tessera.durable.step_failures import text_of
+from tessera.durable.stored.exceptions import text_of
 from tessera.errors import Unavailable
 from tessera.testing import World, temporary_store
 from tessera.worker import Worker
@@ -49,10 +50,10 @@ class Attempts:
         worker = Worker("q", self.store, runtime=self.world.runtime())
 
         async def on_loop(lease, context):
-            return await run_async(function, context, **options)
+            return await run_async(function, context, Policy(**options))
 
         def in_thread(lease, context):
-            return run_sync(function, context, **options)
+            return run_sync(function, context, Policy(**options))
 
         worker.handles("k")(on_loop if asyncio.iscoroutinefunction(function) else in_thread)
         assert worker.run_once() is not None
@@ -105,17 +106,21 @@ def test_concurrent_branches_get_their_own_results_in_any_order(task):
     assert set(task.calls.values()) == {1}
 
 
-def test_closures_that_a_replay_could_swap_are_refused(task):
+def test_closures_in_concurrent_branches_keep_their_results(task):
     async def branch(context, prompt):
         return await context.step("ask", lambda: task.model(prompt))
 
     async def flow(context):
-        return await asyncio.gather(branch(context, "a"), branch(context, "b"))
+        prompts.reverse()
+        results = await asyncio.gather(*(branch(context, prompt) for prompt in prompts))
+        await context.sleep(1)
+        return results
 
-    failed = task.run(flow)
+    prompts = ["a", "b"]
+    task.run(flow)
+    task.world.pass_seconds(1)
 
-    assert failed.state == "dead"
-    assert "Give each step its own name" in failed.last_error
+    assert task.output(flow) == ["a1", "b1"]
 
 
 def test_the_siblings_of_a_failed_step_finish_and_are_recorded(task):
@@ -214,14 +219,14 @@ def test_changed_code_is_an_error_even_if_the_function_catches_it(task, name, pr
     assert difference in failed.last_error
     assert task.calls == {"a": 1}
     task.requeue()
-    assert task.output(after, rerun_changed=True) in ("other1", "a2")
+    assert task.output(after, on_change="rerun") in ("other1", "a2")
 
 
 def test_results_keep_their_types_and_large_ones_survive_a_requeue(task):
     seen = []
 
     def flow(context):
-        values = [Draft("x"), (1, 2.0), {"b": 1, "a": [Draft("y")]}, task.model("z") * 200_000]
+        values = [Draft("x"), (1, 2.0), {"b": 1, "a": [Draft("y")]}, "z" * 400_000]
         seen.append([context.step(f"value {n}", lambda value=value: value) for n, value in enumerate(values)])
         context.step("client", object)
 
@@ -231,7 +236,7 @@ def test_results_keep_their_types_and_large_ones_survive_a_requeue(task):
 
     assert repr(seen[0]) == repr(seen[1])
     assert seen[1][:2] == [Draft("x"), (1, 2.0)]
-    assert task.store.steps(task.task_id).steps[4].blobs
+    assert [step.name for step in task.store.steps(task.task_id).steps if step.blobs] == ["value 3"]
 
 
 def test_the_idempotency_key_changes_only_from_scratch(task):
@@ -302,10 +307,8 @@ def test_a_lone_surrogate_is_paid_for_once(task):
         record_cost(1)
         return "cut \ud83d"
 
-    ended = task.run(lambda context: context.step("respond", respond))
-
-    assert (ended.state, task.store.costs().total_usd) == ("dead", 1)
-    assert "step 'respond' cannot be recorded: value: contains a lone surrogate" in ended.last_error
+    assert task.output(lambda context: ascii(context.step("respond", respond))) == r"'cut \ud83d'"
+    assert task.store.costs().total_usd == 1
 
 
 def test_a_forgotten_await_does_not_approve(task):
@@ -339,20 +342,22 @@ def test_an_approval_may_be_tested_before_it_is_awaited(task, wrap):
     assert task.output(flow) in (False, [False])
 
 
-def test_steps_that_differ_only_in_an_object_get_a_warning(task, caplog):
-    client = object()
+def test_steps_that_differ_only_in_an_object_keep_their_results(task):
+    texts = list("abc")
+
+    def ask(page):
+        return task.model(page.text)
 
     def flow(context):
-        for _ in range(3):
-            context.step("same", bool, client)
-        assert not caplog.records
-        for text in "abc":
-            context.step("each", bool, SimpleNamespace(text=text))
+        texts.reverse()
+        results = [context.step("each", ask, SimpleNamespace(text=text)) for text in texts]
+        context.sleep(1)
+        return results
 
-    task.output(flow)
+    task.run(flow)
+    task.world.pass_seconds(1)
 
-    (record,) = caplog.records
-    assert "'each' differ only in a SimpleNamespace argument" in record.getMessage()
+    assert task.output(flow) == ["a1", "b1", "c1"]
 
 
 def test_a_replayed_validation_error_lists_its_problems(task):
@@ -626,7 +631,7 @@ def test_a_change_after_concurrent_steps_is_an_error_and_never_reuses_an_approva
 
     assert "step 3 has changed" in task.run(flow).last_error
     task.requeue()
-    assert task.run(flow, rerun_changed=True).wait_reason == "input"
+    assert task.run(flow, on_change="rerun").wait_reason == "input"
     task.store.resume(task.task_id, True)
     assert task.output(flow) == "b1"
 

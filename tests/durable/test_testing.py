@@ -201,19 +201,18 @@ def test_code_that_a_replay_would_change_is_reported(app):
         await asyncio.gather(ask(), ask())
 
     @app.task
-    def by_side_effect(context) -> list[int]:
-        found = []
-        context.step("collect", lambda: found.append(1))
-        return found
+    def in_the_result(context) -> int:
+        return context.step("one", int, "1") + next(results)
 
+    results = count()
     for task, difference in (
         (in_arguments, "a replay raised CodeChanged"),
-        (in_a_branch, "a replay ran the step 'ask' again"),
-        (by_side_effect, r"it returned \[1\], but a replay returned \[\]"),
+        (in_a_branch, "a replay raised CodeChanged"),
+        (in_the_result, "it returned 1, but a replay returned 2"),
     ):
         with pytest.raises(AssertionError, match=f"task {task.name} is not deterministic: {difference}"):
             run_task(task)
-    assert run_task(by_side_effect, check_replay=False).result == [1]
+    assert run_task(in_the_result, check_replay=False).result == 3
 
 
 def test_a_task_that_never_ends_is_reported(monkeypatch):

@@ -211,7 +211,7 @@ def test_concurrent_runs_that_differ_only_in_instructions_are_not_swapped(task):
     async def flow():
         await reorder(runs)
 
-    runs = [lambda: agent.run("help", instructions="Be brief."), lambda: agent.run("help")]
+    runs = [lambda: agent.run("help", instructions=["Be brief."]), lambda: agent.run("help")]
     task.start(flow)
 
     assert "must differ in their prompt or deps" in task.answer().last_error

@@ -173,7 +173,8 @@ class App:
                 name: The task's kind in the store. Default: the function's name in lowercase.
                 queue: The task's queue. Default: the app's.
                 retries: How often a failed or crashed attempt is retried, from 0 to 19. By default, the
-                    queue's `max_attempts` decides. A new queue allows two retries.
+                    queue's `max_attempts` decides. A new queue allows two retries. The count starts again
+                    when an attempt finishes a new step before it fails.
                 no_retry: Exception classes that fail the task immediately.
                 uses: Limits from `App.limit`, or names of resources, that the task uses.
                 alone: Resources on which the task holds an exclusive lock while it runs.
@@ -190,6 +191,8 @@ class App:
                 effect_class: The task's allowed side effects, such as "write-repo". Default: "read".
                 rerun_changed: Run steps that differ from an earlier attempt's instead of raising
                     `CodeChanged`.
+                reuse_changed: Keep the recorded outcome of a step or wait whose inputs have changed, as
+                    after editing a prompt, instead of raising `CodeChanged`.
 
         Returns:
             The task, or a decorator if no function is given.
@@ -301,7 +304,9 @@ class App:
         setup.apply(self.queues, served)
         for name, task in self._declarations.items():
             worker.handles(name)(
-                TaskHandler(task, self._limits.values(), setup.attempts(task), runtime).handle
+                TaskHandler(
+                    task, self._limits.values(), setup.attempts(task), setup.max_attempts, runtime
+                ).handle
             )
         return worker
 

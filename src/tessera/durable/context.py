@@ -6,18 +6,24 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import ContextVar
+from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, overload
 
 from tessera.core.errors import TaskFailed
+from tessera.core.limits import DETAIL_CHARS_MAX
 from tessera.durable import usage, values
 from tessera.durable.await_guard import GuardedApproval
-from tessera.durable.errors import ApprovalTimeout
-from tessera.durable.execution import Execution, Suspended
+from tessera.durable.dispatch import Dispatcher
+from tessera.durable.errors import ApprovalTimeout, ContinueAsNew
+from tessera.durable.history import entries as events
+from tessera.durable.history.entries import Entry
+from tessera.durable.inputs import Inputs
 from tessera.durable.options import Duration
-from tessera.durable.replay import Call
+from tessera.durable.pauses import ExceptionClasses, exception_classes
+from tessera.durable.step_options import StepOptions
 from tessera.durable.steps import Step
-from tessera.durable.waits import PENDING, Waits
+from tessera.durable.waits.kinds import REJECTED, Children, Question, Sleep, Wait
 from tessera.worker.outcomes import Failed
 
 if TYPE_CHECKING:
@@ -29,8 +35,8 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 Item = TypeVar("Item")
-# A wait's identity, and a function that checks whether the wait is over.
-Wait = tuple[Call, Callable[[], Coroutine[Any, Any, Any]]]
+AnyWait = TypeVar("AnyWait", bound=Wait)
+_NO_OPTIONS: Final = StepOptions()
 
 current: ContextVar[TaskContext | SyncTaskContext | None] = ContextVar("tessera_context", default=None)
 
@@ -70,14 +76,14 @@ def record_cost(
 class BaseContext:
     """The base class of `TaskContext` and `SyncTaskContext`: task details, progress and costs."""
 
-    def __init__(self, execution: Execution, waits: Waits) -> None:
-        self._execution = execution
-        self._waits = waits
+    def __init__(self, calls: Dispatcher, options: StepOptions = _NO_OPTIONS) -> None:
+        self._calls, self._execution, self._options = calls, calls.execution, options
 
     @property
     def task_id(self) -> str:
-        """The id of the running task. A requeue gives the task a new id."""
-        return self.lease.task_id
+        """The id of the running task, or of the cancelled one during a clean-up. A requeue changes it."""
+        cancellation = self._execution.history.cancellation
+        return self.lease.task_id if cancellation is None else cancellation.output["task_id"]
 
     @property
     def lease(self) -> models.Lease:
@@ -136,8 +142,87 @@ class BaseContext:
         amounts = usage.Usage() if step is None else step.usage
         amounts.add(usd, model, input_tokens, output_tokens)
         if step is None:
-            key = self._execution.replay.unique_key("cost", *amounts.fields.items())
-            self._execution.deferred.append({"key": key, "name": "cost", **amounts.fields})
+            key = self._calls.keys.next("cost", *amounts.fields.items())
+            key += f":{generation}" if (generation := self._execution.history.generation) else ""
+            self._execution.journal.add({"key": key, "name": "cost", **amounts.fields})
+
+    def options(
+        self,
+        *,
+        retries: int | None = None,
+        timeout: Duration | None = None,
+        backoff: Duration | None = None,
+        no_retry: ExceptionClasses | None = None,
+        key: str | None = None,
+    ) -> Self:
+        """Return a copy of this context whose steps have the given options.
+
+        Args:
+            retries: How often a step that raises runs again, before the task function sees the exception.
+                These retries replace the task's own.
+            timeout: How long each try may take before it raises `TimeoutError`. An async function is
+                cancelled. A synchronous one keeps running in its thread, and its result is ignored.
+            backoff: The longest pause before the first retry. It doubles each time, up to a minute, and is
+                extended for a Retry-After header. Default: 1 second.
+            no_retry: Exception classes that are not retried.
+            key: Identifies a step or a wait within its task. A replay then uses the recorded outcome, even
+                if the call's name, place or inputs have changed.
+
+        Returns:
+            The new context.
+
+        Raises:
+            Failed: A value is not valid.
+
+        Example:
+            text = await context.options(retries=5, timeout=60).step("draft", ask_model, prompt)
+        """
+        if retries is not None and (type(retries) is not int or retries < 0):
+            raise Failed(f"a step's retries must be an integer of at least 0, not {retries!r}", retry=False)
+        given: dict[str, Any] = {
+            "retries": retries,
+            "timeout": None if timeout is None else _duration("a step's timeout", timeout),
+            "backoff": None if backoff is None else _duration("a step's backoff", backoff),
+            "no_retry": None if no_retry is None else exception_classes(no_retry, "no_retry"),
+            "key": None if key is None else str(key),
+        }
+        changes = {name: value for name, value in given.items() if value is not None}
+        return type(self)(self._calls, replace(self._options, **changes))
+
+    def patched(self, name: str) -> bool:
+        """Choose between new code and the old code that unfinished tasks have already run.
+
+        Args:
+            name: A name for the change. A task gets the same result for it on every call and every replay.
+
+        Returns:
+            False if the task got past this point before the change was deployed, and otherwise True.
+
+        Example:
+            if context.patched("proofread"):
+                draft = await context.step("proofread", proofread, draft)
+        """
+        self._refuse_in_step("call context.patched")
+        return self._calls.patched(name)
+
+    def continue_as_new(self, /, *args: Any, **kwargs: Any) -> NoReturn:
+        """Start the task function again with new arguments and an empty history.
+
+        A replay takes longer as the history grows, so call this every few turns of a long conversation. The
+        task keeps its id, and its result is that of the last run.
+
+        Args:
+            *args: The function's new arguments, without the context. They may exceed 1 MiB.
+            **kwargs: Its new keyword arguments.
+
+        Raises:
+            Failed: The arguments are not valid.
+        """
+        self._refuse_in_step("continue as new")
+        try:
+            raise ContinueAsNew(self._execution.policy.encode_arguments(args, kwargs))
+        except (values.InvalidValue, TypeError) as error:
+            raise Failed(f"invalid arguments for continue_as_new: {error}", retry=False) from error
 
     def _step(self, name: str, function: Callable[..., Any], args: Any, kwargs: Any) -> Step:
         if not callable(function):
@@ -156,7 +241,7 @@ class BaseContext:
                 "Nothing was enqueued",
                 retry=False,
             )
-        return Step(self._execution, name, partial(function, *args, **kwargs))
+        return Step(self._calls, name, partial(function, *args, **kwargs), self._options)
 
     def _enqueue(self, task: Task[..., Any], args: Any, kwargs: Any) -> Step:
         _check_task(task)
@@ -164,26 +249,71 @@ class BaseContext:
             enqueue = task._enqueuer(args, kwargs)
         except (values.InvalidValue, TypeError) as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
-        return Step(self._execution, f"enqueue {task.name}", enqueue)
+        inputs = Inputs.of_data([task._arguments(args, kwargs), enqueue.args[1]])
+        return Step(self._calls, f"enqueue {task.name}", enqueue, self._options, inputs)
 
-    def _sleep(self, seconds: Duration) -> Wait:
-        call = self._waits.identify("sleep")
-        return call, partial(self._waits.sleep, call, _duration("sleep", seconds))
+    def _refuse_in_step(self, action: str, advice: str = "Do that") -> None:
+        if (step := usage.running_step.get()) is not None:
+            message = f"step {step.name!r} cannot {action}. {advice} in the task function, between steps."
+            self._execution.interrupt(Failed(message, retry=False))
 
-    def _approval(self, question: str, hint: Any, timeout: Duration | None) -> Wait:
-        call = self._waits.identify("approval", question)
+    def _placed(self, wait: AnyWait, legacy_identity: Callable[[], list[str]]) -> AnyWait:
+        # Waiting suspends the task, so the unfinished step would run again from its start.
+        self._refuse_in_step(f"wait for {wait.name!r}: waiting is not allowed inside a step", "Wait")
+        self._calls.place(wait, self._options.key, legacy_identity)
+        return wait
+
+    def _sleep(self, seconds: Duration) -> Sleep:
+        return self._placed(Sleep(_duration("sleep", seconds)), lambda: ["sleep"])
+
+    def _question(self, text: str, hint: Any, timeout: Duration | None, remark: str = "") -> Question:
         seconds = None if timeout is None else _duration("an approval's timeout", timeout)
-        since_run = 0 if call.position is None else self._execution.latest_result
-        return call, partial(self._waits.approval, call, question, hint, seconds, since_run)
+        return self._placed(Question(text, hint, seconds, remark), lambda: ["approval", text + remark])
 
-    def _children(self, task: Task[..., Any], arguments: Iterable[tuple[Any, Any]]) -> Wait:
+    def _answer(self, question: Question, entry: Entry) -> Any:
+        """Return the answer in `entry`, or the question to ask again if the answer is not valid."""
+        if isinstance(entry.event, events.Expired):
+            raise self._execution.raising(ApprovalTimeout(f"no answer in time: {question.text}"), entry)
+        try:
+            return values.from_json(entry.output, question.hint)
+        except values.InvalidValue as error:  # a validator can be stricter than the schema
+            remark = REJECTED + str(error)[:DETAIL_CHARS_MAX]
+        again = self._question(question.text, question.hint, None, remark)
+        again.until_us = question.until_us
+        return again
+
+    def _children(self, task: Task[..., Any], calls: list[tuple[Any, Any]]) -> Children:
         _check_task(task)
         try:
-            children = [task.child(args, kwargs) for args, kwargs in arguments]
+            specs = [task.child(args, kwargs) for args, kwargs in calls]
         except values.InvalidValue as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
-        call, keys = self._waits.name_children(task, children)
-        return call, partial(self._waits.children, call, task, children, keys)
+        wait = Children(task.name, specs, Inputs.of_data([task._arguments(*each) for each in calls]))
+        return self._placed(wait, partial(self._calls.waits.family.name_as_legacy, wait))
+
+    def _results(self, task: Task[..., Any], wait: Children, entry: Entry, return_exceptions: bool) -> Any:
+        if isinstance(entry.event, events.Abandoned):
+            self._execution.changed(f"{task.name} was cancelled in an earlier attempt, but is awaited now")
+        if len(entry.output) != len(wait.specs):
+            self._execution.changed(f"{task.name} had {len(entry.output):,} items in an earlier attempt")
+        results = [self._result(task, child, entry) for child in entry.output]
+        failed = [result for result in results if isinstance(result, TaskFailed)]
+        if failed and not return_exceptions:
+            if len(results) > 1:
+                failed[0].add_note(f"{len(failed):,} of {len(results):,} children failed")
+            raise failed[0]
+        return results
+
+    def _result(self, task: Task[..., Any], child: dict[str, Any], entry: Entry) -> Any:
+        if "error" in child:
+            return self._execution.raising(
+                TaskFailed(child["task_id"], child["state"], child["error"]), entry
+            )
+        try:
+            return task._restore(child["output"], child.get("exact"))
+        except values.InvalidValue as error:
+            difference = f"the result of child {child['task_id']} does not fit the type of {task.name}"
+            self._execution.changed(f"{difference}: {error}")
 
 
 def _check_task(task: object) -> None:
@@ -202,25 +332,6 @@ def _duration(what: str, seconds: Any) -> float:
     if not isinstance(seconds, int | float) or not math.isfinite(seconds):
         raise Failed(f"{what} needs a finite number of seconds, not {seconds!r}", retry=False)
     return max(0.0, seconds)
-
-
-def _answer(result: Any) -> Any:
-    if isinstance(result, ApprovalTimeout):
-        raise result
-    return result
-
-
-def _results(results: list[Any], return_exceptions: bool = False) -> list[Any]:
-    failed = [result for result in results if isinstance(result, TaskFailed)]
-    if failed and not return_exceptions:
-        if len(results) > 1:
-            failed[0].add_note(f"{len(failed):,} of {len(results):,} children failed")
-        raise failed[0]
-    return results
-
-
-def _only_result(results: list[Any]) -> Any:
-    return _results(results)[0]
 
 
 class TaskContext(BaseContext):
@@ -267,11 +378,11 @@ class TaskContext(BaseContext):
             **kwargs: The function's keyword arguments.
 
         Returns:
-            The result, converted to JSON and back so that it is the same on every replay.
+            A copy of the result, restored from its record so that it is the same on every replay.
 
         Raises:
             CodeChanged: An earlier attempt recorded a different step at this point.
-            Failed: The result cannot be converted to JSON.
+            Failed: The result cannot be recorded.
         """
         return self._step(name, function, args, kwargs).run()
 
@@ -284,7 +395,7 @@ class TaskContext(BaseContext):
         Returns:
             An awaitable.
         """
-        return self._wait(self._sleep(seconds), _answer)
+        return self._wait(self._sleep(seconds), lambda entry: None)
 
     @overload
     def approval(self, question: str, *, timeout: Duration | None = None) -> Coroutine[Any, Any, bool]: ...
@@ -315,9 +426,7 @@ class TaskContext(BaseContext):
         Raises:
             ApprovalTimeout: No answer arrived in time.
         """
-        return GuardedApproval(
-            self._wait(self._approval(question, answer_type, timeout), _answer), self._execution
-        )
+        return GuardedApproval(self._ask(self._question(question, answer_type, timeout)), self._execution)
 
     def call(self, task: Task[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         """Run another task as a child, and wait for its result without holding a worker.
@@ -333,7 +442,8 @@ class TaskContext(BaseContext):
         Raises:
             TaskFailed: The child is dead or was cancelled.
         """
-        return self._wait(self._children(task, [(args, kwargs)]), _only_result)
+        wait = self._children(task, [(args, kwargs)])
+        return self._wait(wait, lambda entry: self._results(task, wait, entry, False)[0])
 
     def enqueue(
         self, task: Task[P, T], /, *args: P.args, **kwargs: P.kwargs
@@ -365,7 +475,7 @@ class TaskContext(BaseContext):
 
         Args:
             task: A task that takes one argument.
-            items: Any number of arguments. Up to 1,000 children are queued at a time.
+            items: Any number of arguments.
             return_exceptions: Put a `TaskFailed` in place of a failed child's result, instead of raising it.
 
         Returns:
@@ -374,26 +484,16 @@ class TaskContext(BaseContext):
         Raises:
             TaskFailed: A child is dead or was cancelled. Raised once all children have ended.
         """
-        wait = self._children(task, (((item,), {}) for item in items))
-        return self._wait(wait, partial(_results, return_exceptions=return_exceptions))
+        wait = self._children(task, [((item,), {}) for item in items])
+        return self._wait(wait, partial(self._results, task, wait, return_exceptions=return_exceptions))
 
-    async def _wait(self, wait: Wait, finish: Callable[[Any], T]) -> T:
-        (call, check), execution = wait, self._execution
-        with execution.working():
-            execution.check()
-            result = await execution.on_loop(check())
-            if not isinstance(result, PENDING):
-                await self._waits.take_turn(call)
-                return finish(result)
-            self._waits.pending[call.key] = result
-        if execution.when_idle is None:  # an event loop inside a synchronous task function
-            execution.interruption = Suspended()
-            raise execution.interruption
-        self._waits.blocked.append(forever := asyncio.get_running_loop().create_future())
-        try:
-            return await forever  # the function is cancelled and replayed
-        finally:
-            del self._waits.pending[call.key]
+    async def _wait(self, wait: Wait, finish: Callable[[Entry], T]) -> T:
+        return finish(await self._calls.wait(wait))
+
+    async def _ask(self, answer: Any) -> Any:
+        while isinstance(answer, Question):
+            answer = self._answer(answer, await self._calls.wait(answer))
+        return answer
 
 
 class SyncTaskContext(BaseContext):
@@ -407,7 +507,7 @@ class SyncTaskContext(BaseContext):
     @property
     def asynchronous(self) -> TaskContext:
         """An async version of this context, for coroutines that the task runs with `asyncio.run`."""
-        return TaskContext(self._execution, self._waits)
+        return TaskContext(self._calls, self._options)
 
     @overload
     def step(
@@ -425,11 +525,11 @@ class SyncTaskContext(BaseContext):
             **kwargs: The function's keyword arguments.
 
         Returns:
-            The result, converted to JSON and back so that it is the same on every replay.
+            A copy of the result, restored from its record so that it is the same on every replay.
 
         Raises:
             CodeChanged: An earlier attempt recorded a different step at this point.
-            Failed: The result cannot be converted to JSON.
+            Failed: The result cannot be recorded.
         """
         return self._step(name, function, args, kwargs).run_blocking()
 
@@ -439,7 +539,7 @@ class SyncTaskContext(BaseContext):
         Args:
             seconds: How long to wait, in seconds or as a `timedelta`. There is no upper limit.
         """
-        self._wait(self._sleep(seconds))
+        self._calls.wait_blocking(self._sleep(seconds))
 
     @overload
     def approval(self, question: str, *, timeout: Duration | None = None) -> bool: ...
@@ -463,7 +563,10 @@ class SyncTaskContext(BaseContext):
         Raises:
             ApprovalTimeout: No answer arrived in time.
         """
-        return _answer(self._wait(self._approval(question, answer_type, timeout)))
+        answer: Any = self._question(question, answer_type, timeout)
+        while isinstance(answer, Question):
+            answer = self._answer(answer, self._calls.wait_blocking(answer))
+        return answer
 
     def call(self, task: Task[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run another task as a child, and wait for its result without holding a worker.
@@ -479,7 +582,8 @@ class SyncTaskContext(BaseContext):
         Raises:
             TaskFailed: The child is dead or was cancelled.
         """
-        return _only_result(self._wait(self._children(task, [(args, kwargs)])))
+        wait = self._children(task, [(args, kwargs)])
+        return self._results(task, wait, self._calls.wait_blocking(wait), False)[0]
 
     def enqueue(self, task: Task[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Handle[T]:
         """Start another task without waiting for it. A replay, a crash or a retry does not start it again.
@@ -508,7 +612,7 @@ class SyncTaskContext(BaseContext):
 
         Args:
             task: A task that takes one argument.
-            items: Any number of arguments. Up to 1,000 children are queued at a time.
+            items: Any number of arguments.
             return_exceptions: Put a `TaskFailed` in place of a failed child's result, instead of raising it.
 
         Returns:
@@ -517,14 +621,5 @@ class SyncTaskContext(BaseContext):
         Raises:
             TaskFailed: A child is dead or was cancelled. Raised once all children have ended.
         """
-        wait = self._children(task, (((item,), {}) for item in items))
-        return _results(self._wait(wait), return_exceptions)
-
-    def _wait(self, wait: Wait) -> Any:
-        (call, check), execution = wait, self._execution
-        result = execution.blocking(check())
-        if isinstance(result, PENDING):
-            self._waits.pending[call.key] = result
-            execution.interruption = execution.interruption or Suspended()
-            raise execution.interruption
-        return result
+        wait = self._children(task, [((item,), {}) for item in items])
+        return self._results(task, wait, self._calls.wait_blocking(wait), return_exceptions)

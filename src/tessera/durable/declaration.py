@@ -9,6 +9,7 @@ from typing import Any, Final
 from tessera import models
 from tessera.core.errors import InvalidRequest
 from tessera.durable import options
+from tessera.durable.history.replay import OnChange
 from tessera.durable.options import RETRIES_MAX, TaskOptions
 from tessera.durable.parameters import Parameters
 from tessera.durable.pauses import exception_classes
@@ -40,7 +41,7 @@ class Declaration:
         self.queue: str = self.fields["queue"]
         self.attempts = self._attempts(given.get("retries"))
         self.no_retry = exception_classes(given.get("no_retry", ()), "no_retry")
-        self.rerun_changed = given.get("rerun_changed", False)
+        self.on_change = self._on_change(given)
         self.unique = self._unique(given)
         self.limit = self._limit(given)
         self.schedule = self._schedule(given)
@@ -59,6 +60,11 @@ class Declaration:
         if type(retries) is not int or not 0 <= retries <= RETRIES_MAX:
             raise ValueError(f"{self._where}: retries must be an integer from 0 to {RETRIES_MAX}")
         return retries + 1
+
+    def _on_change(self, given: TaskOptions) -> OnChange:
+        if given.get("rerun_changed") and given.get("reuse_changed"):
+            raise ValueError(f"{self._where}: specify either rerun_changed or reuse_changed, not both")
+        return "rerun" if given.get("rerun_changed") else "reuse" if given.get("reuse_changed") else "fail"
 
     def _unique(self, given: TaskOptions) -> bool | Callable[..., object]:
         unique = given.get("unique", False)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from tessera.worker.outcomes import Failed
 
 
@@ -14,12 +16,33 @@ class CodeChanged(Failed):
     def __init__(self, task_id: str, difference: str) -> None:
         super().__init__(
             f"{difference}. Either the code has changed, or it uses the time, randomness or external data "
-            f"outside a step. Restore the code and run `tessera retry {task_id}`, or discard the recorded "
-            f"steps with `tessera retry {task_id} --from-scratch`. To run only the steps that differ, "
-            "declare the task with rerun_changed=True.",
+            f"outside a step. Restore the code, or declare the task with reuse_changed=True to keep the "
+            f"recorded results or rerun_changed=True to run the changed steps again. Then run `tessera retry "
+            f"{task_id}`. To discard all recorded steps instead, add --from-scratch.",
             retry=False,
         )
+        self.difference = difference
 
 
 class ApprovalTimeout(TimeoutError):
     """An approval was not answered within its `timeout`."""
+
+
+class Suspended(BaseException):
+    """Raised to exit a synchronous task function that has to wait. The function is replayed later."""
+
+
+class Rerun(Suspended):
+    """Raised to exit a task function that has to be replayed immediately."""
+
+
+class EndOfHistory(Suspended):
+    """Raised when a dry run has replayed everything that was recorded."""
+
+
+class ContinueAsNew(BaseException):
+    """Raised by `context.continue_as_new`. `brief` has the function's new arguments."""
+
+    def __init__(self, brief: dict[str, Any]) -> None:
+        super().__init__()
+        self.brief = brief

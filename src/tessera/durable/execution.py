@@ -1,193 +1,200 @@
-"""The state of one run of a task function, shared by its steps and its waits."""
+"""The state of one run of a task function, and the rules for starting a step or a wait in it."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
-from itertools import count
-from typing import Any, TypeVar
+from dataclasses import dataclass
+from typing import Any, Final, NoReturn, TypeVar
 
-from tessera import models
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
-from tessera.durable.journal import Entry, Journal
-from tessera.durable.replay import Call, Replay, current_branch
-from tessera.durable.step_failures import FAILED, StepFailures, standing_failures
-from tessera.durable.turns import Turns
+from tessera.durable.errors import CodeChanged, EndOfHistory
+from tessera.durable.history import entries as events
+from tessera.durable.history.branches import Branch
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import CLEANING, Entry
+from tessera.durable.history.log import History, Record
+from tessera.durable.history.replay import OnChange, Replay, describe_change
+from tessera.durable.journal import Journal
+from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
 
 T = TypeVar("T")
+EFFECTS: Final = ("step", "question", "children")  # the kinds of call that the outside world notices
 
 
-class Suspended(BaseException):
-    """Raised to exit a synchronous task function that has to wait. The function is replayed later."""
+@dataclass(frozen=True)
+class Policy:
+    """How to run a task function.
+
+    Attributes:
+        on_change: What happens to a call that differs from the recorded one.
+        will_retry: Tells whether an exception, after this many counted failures, leads to another attempt.
+        function: The undecorated task function.
+        encode_arguments: Converts positional and keyword arguments to a brief.
+        is_dry_run: Only replay. Nothing is written, and `EndOfHistory` is raised before any new work.
+    """
+
+    on_change: OnChange = "fail"
+    will_retry: Callable[[BaseException, int], bool] = lambda error, failures: getattr(error, "retry", True)
+    function: Callable[..., Any] | None = None
+    encode_arguments: Callable[[Any, Any], dict[str, Any]] = lambda args, kwargs: dict(kwargs)
+    is_dry_run: bool = False
 
 
 class Execution:
     """One run of a task function, from its first line until it returns, raises or waits.
 
     Attributes:
-        interruption: The exception that ends this run early, or None. The task function cannot suppress
-            this exception: every later step raises it again.
-        deferred: Unsaved records, such as costs. They are saved with the next step or when the run ends.
+        result: What the function returned.
+        error: What the function raised.
+        interruption: The exception that ends this run early. The function cannot suppress it.
+        is_open: True once the history is loaded. A function without steps or waits never opens it.
+        is_over: True once the function is being unwound.
+        needs_cleanup: True if the function tried to start a step or a wait while it was being unwound.
+        running: The steps whose functions are running, with their asyncio tasks.
+        postponed: The setbacks whose clean-up steps were skipped, so that they can be retried first.
+        postponed_at: The length of the history when that first happened.
+        errors: The exceptions that the function has received from its calls, by id.
     """
 
-    def __init__(self, worker: Context, *, rerun_changed: bool) -> None:
-        self.worker = worker
+    replay: Replay
+    result: Any = None
+    error: BaseException | None = None
+
+    def __init__(self, worker: Context, policy: Policy) -> None:
+        self.worker, self.policy = worker, policy
         self.held = worker.held_lease
         self.journal = Journal(self.held)
-        self.replay = Replay(self.held.lease.task_id, rerun_changed=rerun_changed)
-        self.failures = StepFailures()
-        self.turns = Turns()
+        self.history = History(self.journal.save)
+        self.root = Branch()
+        self.labels = {"": self.root}  # the unfinished branches
         self.interruption: BaseException | None = None
-        self.deferred: list[Entry] = []
-        self.is_over = False
-        self.number = 0  # counts the runs that recorded something, across requeues; 0 until `open`
-        self.latest_result = 0  # the latest run that produced a result which the function has seen
-        self.busy = 0  # async steps and store requests in progress
-        self.when_idle: asyncio.Event | None = None
+        self.is_open = self.is_over = self.needs_cleanup = self.has_run_step = False
+        self.running: dict[Call, asyncio.Task[Any] | None] = {}
+        self.postponed = self.postponed_at = 0
+        self.errors: dict[int, tuple[BaseException, Entry]] = {}
+        self.sleeps: list[Call] = []  # those that follow an open setback
         self.elapsed_us = self.held.link.runtime.elapsed_us
         self._start_us = self.elapsed_us()
-        self._standing: dict[str, str] = {}
-        self._has_branches = False
-        self._ranks = count(1)
 
     def now_us(self) -> int:
         """Return the time on the store's clock, so that workers' clocks need not agree."""
-        return instant_us(self.held.lease.claimed_at) + self.elapsed_us() - self._start_us
+        return instant_us(self.held.lease.claimed_at) + self.elapsed_us() - self.held.received_us
 
     def run_seconds(self) -> float:
         """Return the seconds since this run of the task function started."""
         return (self.elapsed_us() - self._start_us) / SECOND_US
 
-    async def open(self) -> None:
-        """Load the journal (the steps that earlier runs recorded), and assign this run its number."""
-        await self.journal.open()
-        if not self.number:
-            recorded = self.journal.recorded
-            self._standing = standing_failures(recorded)
-            self.number = 1 + max(
-                ((entry.detail or {}).get("run", 0) for entry in recorded.values()), default=0
-            )
-
-    def find(self, call: Call) -> models.Step | None:
-        """Return the recorded result or failure of a step or wait, or None if there is none."""
-        recorded = self.journal.recorded
-        key = self._standing.get(call.key, call.key)
-        # If one run has both, the step was cancelled while its result was being recorded.
-        if call.key in recorded and key != f"{call.key}{FAILED}{recorded[call.key].detail['run']}":
-            key = call.key
-        with self.interrupting():
-            return self.replay.find(call, key, recorded)
-
-    def entry(self, call: Call, kind: str, **fields: Any) -> Entry:
-        """Build the entry that records `call` in the task's list of steps."""
-        detail = {"run": self.number, "position": call.position, **fields.pop("detail", {})}
-        if call.labels:
-            detail["labels"] = list(call.labels)
-        return {"key": call.key, "name": call.name, "kind": kind, "detail": detail, **fields}
-
-    def next_turn(self) -> dict[str, int]:
-        """Number a step that has just finished, so that a replay can finish steps in the same order.
-
-        Return `{"turn": n}` if the task function is async and runs concurrent code, and the caller is on the
-        worker's event loop. Otherwise return `{}`.
-        """
-        return {"turn": next(self._ranks)} if self._has_branches and self._is_on_loop() else {}
-
-    async def take_turn(self, detail: dict[str, Any], request: Awaitable[Any] | None = None) -> None:
-        """Wait until a step may return its result, so that replays keep the original order of steps.
-
-        Args:
-            detail: The step's metadata. `detail["turn"]`, if present, is the step's place in that order.
-            request: A store request to await as well, such as the one that saves the step's result.
-        """
-        if "turn" in detail and self._is_on_loop():
-            started = None if request is None else asyncio.ensure_future(request)
-            await self.turns.wait((detail["run"], detail["turn"]), started)
-        elif request is not None:
-            await request
-
-    def _is_on_loop(self) -> bool:
-        branch = current_branch()
-        return isinstance(branch, asyncio.Task) and branch.get_loop() is self.worker.loop
-
-    async def record(self, entries: list[Entry]) -> None:
-        """Write `entries` to the step journal, after any entries buffered in `deferred`."""
-        length = len(self.deferred)  # other threads may append meanwhile
-        new = [entry for entry in self.deferred[:length] if entry["key"] not in self.journal.recorded]
-        del self.deferred[:length]
-        await self.journal.record(new + entries)
-
-    def record_blocking(self, entries: list[Entry]) -> None:
-        """Write `entries` to the step journal from a synchronous task function's thread.
-
-        Any entries buffered in `deferred` are written first.
-        """
-        is_single = len(entries) == 1 and not self.deferred
-        if not (is_single and self.journal.record_directly(self.worker.store, entries[0])):
-            self.blocking(self.record(entries))
-
     def check(self) -> None:
-        """Raise if this run of the task function was interrupted or has ended.
+        """Raise if this run was interrupted or has ended. Call this before each step and wait."""
+        if self.interruption is not None or self.is_over:
+            self.needs_cleanup = True
+            raise self.interruption or asyncio.CancelledError
 
-        Call this before starting a step or a wait.
+    def interrupt(self, error: BaseException) -> NoReturn:
+        """Raise an exception that ends this run, even if the task function catches it."""
+        self.interruption = self.interruption or error
+        raise error
+
+    def changed(self, difference: str) -> NoReturn:
+        """End this run with `CodeChanged`."""
+        self.interrupt(CodeChanged(self.held.lease.task_id, difference))
+
+    def replace(self, replaced: Record, call: Call) -> None:
+        """Let a call run in place of a recorded one if the task allows that, or else raise `CodeChanged`."""
+        if self.policy.on_change != "rerun":
+            self.changed(describe_change(call, replaced))
+        self.replay.diverge(replaced)
+
+    def deliver(self, call: Call, entry: Entry) -> None:
+        """Note that the function receives a call's outcome."""
+        self.replay.delivered = entry.index
+        if entry.is_legacy and call.kind in EFFECTS:  # that format did not record what an effect relied on
+            self.history.rely_on(call.seen)
+
+    def raising(self, error: BaseException, entry: Entry) -> BaseException:
+        """Remember which entry an exception stands for, and return the exception."""
+        self.errors[id(error)] = error, entry
+        return error
+
+    def is_exhausted(self, error: BaseException) -> bool:
+        """Return True if `error` comes from a step that has used up its own retries."""
+        _, entry = self.errors.get(id(error), (None, None))
+        return entry is not None and isinstance(entry.event, events.Raised) and entry.event.is_final
+
+    def will_retry(self, error: BaseException) -> bool:
+        """Return True if the task would get another attempt after `error`. Progress restores its attempts."""
+        failures = 0 if self.history.has_progressed else self.held.lease.failures
+        return not self.is_exhausted(error) and self.policy.will_retry(error, failures)
+
+    def postpone_cleanup(self, call: Call) -> None:
+        """Skip a call that cleans up after a failure, by raising that failure, if a retry comes first.
+
+        After a refund, the step that failed must not run again. So the refund waits for the last attempt. If
+        the failure does not end this attempt after all, the function is replayed with the clean-up.
         """
-        if self.interruption is not None:
-            raise self.interruption
-        if self.is_over:
-            raise asyncio.CancelledError
+        history = self.history
+        if call.passing is None or call.kind not in EFFECTS or history.cancellation:
+            return
+        # A cancellation is usually caught, and correcting the prediction has to wait for the running steps.
+        is_cheap = isinstance(call.passing, Exception) or not self.running
+        causes = (events.Raised, events.Expired) if is_cheap else events.Raised
+        setbacks = call.seen & history.setbacks
+        has_cause = any(isinstance(entry.event, causes) for entry in history.members(setbacks))
+        if has_cause and self.will_retry(call.passing):
+            self.postponed |= setbacks
+            self.postponed_at = self.postponed_at or len(history.entries)
+            raise call.passing
+
+    def begin(self, call: Call, replay: Replay) -> None:
+        """Prepare a call that has no recorded outcome to run."""
+        if self.policy.is_dry_run:
+            self.interrupt(EndOfHistory())
+        with self.history.lock:
+            replay.begin(call)
+            if call.kind in EFFECTS:
+                self.history.rely_on(call.seen)
+                if self.history.cancellation:
+                    self.journal.add({"key": CLEANING, "name": CLEANING, "kind": "internal"})
 
     @property
-    def may_be_stale(self) -> bool:
-        """True if the lease may have expired, for example because the process was frozen."""
-        return self.held.seconds_left <= 0
+    def is_ready_for_effect(self) -> bool:
+        """True if `prepare_effect` has nothing to do."""
+        return self.journal.barrier not in self.journal.unsent and self.held.seconds_left > 0
 
-    async def confirm_lease(self) -> None:
-        """Raise `StaleLease` unless the store confirms the lease. Another worker may have the task by now."""
-        status, _ = await self.held.heartbeat()
-        if status not in (LeaseStatus.LIVE, LeaseStatus.UNKNOWN):
-            raise StaleLease
+    async def prepare_effect(self) -> None:
+        """Make durable what has led to a step, and raise `StaleLease` if another worker may have the task."""
+        await self.journal.flush(self.journal.barrier)
+        if self.held.seconds_left <= 0:  # the process may have been frozen
+            status, _ = await self.held.heartbeat()
+            if status not in (LeaseStatus.LIVE, LeaseStatus.UNKNOWN):
+                raise StaleLease
 
     @contextmanager
     def interrupting(self) -> Iterator[None]:
-        """Context manager that aborts this run of the task function if the `with` block raises.
-
-        The run is aborted even if the task function catches the exception.
-        """
+        """Context manager that ends this run if the `with` block raises, even if the function catches it."""
         try:
             yield
         except Exception as error:
-            self.interruption = self.interruption or error
-            raise
-
-    @contextmanager
-    def working(self) -> Iterator[None]:
-        """Context manager that marks a step or store request as in progress.
-
-        A worker normally stops running a task that sleeps or waits for an answer. It delays doing so until
-        the `with` block ends, so that the work in progress is not cut short.
-        """
-        self.busy += 1
-        self._has_branches |= current_branch() is not self.replay.main_branch
-        try:
-            yield
-        finally:
-            self.busy -= 1
-            if self.when_idle is not None and not self.busy:
-                self.when_idle.set()
+            self.interrupt(error)
 
     async def on_loop(self, request: Coroutine[Any, Any, T]) -> T:
         """Await a request to the store, from the worker's event loop or from any other."""
         with self.interrupting():
             if asyncio.get_running_loop() is self.worker.loop:
                 return await request
-            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(request, self.worker.loop))
+            return await asyncio.wrap_future(self._submit(request))
 
     def blocking(self, request: Coroutine[Any, Any, T]) -> T:
-        """Run a request to the store from a synchronous function's thread."""
+        """Run a request to the store from another thread than the worker's."""
         with self.interrupting():
-            return asyncio.run_coroutine_threadsafe(request, self.worker.loop).result()
+            return self._submit(request).result()
+
+    def _submit(self, request: Coroutine[Any, Any, T]) -> Future[T]:
+        return unobserved().run(asyncio.run_coroutine_threadsafe, request, self.worker.loop)

@@ -1,37 +1,23 @@
 """Group the steps of one framework call, such as a Pydantic AI agent run, so that they replay correctly.
 
-A framework may run its steps concurrently, which causes two problems. A replay checks only sequential steps
-for changed inputs, so a change would go unnoticed. And identical steps from two framework calls could be
-mixed up.
-
-A group therefore starts with a marker step, which records a hash of the call's inputs. The marker's key
-becomes part of the key of every step in the group.
+A framework identifies its steps by their position in the call, because their inputs contain times and random
+ids. A group therefore starts with a marker step, which has the call's inputs. Every step in the group belongs
+to that marker, so the steps of two calls cannot be mixed up.
 """
 
 from __future__ import annotations
 
-import asyncio
-import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 
 from tessera.durable.context import TaskContext
-from tessera.durable.errors import CodeChanged
-from tessera.durable.replay import current_branch, digest, group_key, labels
+from tessera.durable.dispatch import inside
+from tessera.durable.history.calls import group_key, labels
+from tessera.durable.history.entries import digest
+from tessera.durable.step_options import StepOptions
 from tessera.durable.steps import Step
 from tessera.durable.usage import running_step
-
-
-def calling_branch(context: TaskContext) -> object:
-    """Identify the caller by its `asyncio.Task` or thread, so that concurrent calls can be detected.
-
-    Synchronous code that merely wraps one call in `asyncio.run` is still sequential, so it is identified by
-    its thread.
-    """
-    if asyncio.get_running_loop() is not context._execution.worker.loop and len(asyncio.all_tasks()) == 1:
-        return threading.current_thread()
-    return current_branch()
 
 
 def new_id(context: TaskContext, name: str) -> str:
@@ -41,29 +27,27 @@ def new_id(context: TaskContext, name: str) -> str:
     different ids.
     """
     outer = running_step.get()
-    key = context._execution.replay.unique_key("id", name, outer and outer.key, group_key.get())
-    return digest(context.task_id, key)
+    key = context._calls.keys.next("id", name, outer and outer.key, group_key.get())
+    return digest(context.task_id, key, *filter(None, [context._execution.history.generation]))
 
 
 @asynccontextmanager
-async def group(context: TaskContext, name: str, inputs: object, branch: object) -> AsyncIterator[bool]:
+async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterator[bool]:
     """Context manager that groups the steps of one larger call, such as a Pydantic AI agent run.
 
     A replay then cannot confuse them with identical steps from a call with another `name` or `inputs`.
-    `branch` is the caller's asyncio task or thread.
 
     Yields:
-        True if the group runs in sequence with the rest of the task function. False if it is inside a
-        step, another group or concurrent code.
+        True if a replay could have mistaken the group for another one with the same name and inputs.
 
     Raises:
         CodeChanged: An earlier attempt had different inputs at this point of the task function.
     """
-    step = Step(context._execution, name, partial(_start, inputs), branch)
+    step = Step(context._calls, name, partial(_start, inputs), StepOptions())
     await step.run()
-    token = group_key.set(step.call.key)
+    token, base = group_key.set(step.identity.key), step.identity.key.partition(".")[0]
     try:
-        yield step.call.position is not None
+        yield f"{base}.2" in context._execution.history.records
     finally:
         group_key.reset(token)
 
@@ -83,15 +67,15 @@ def is_unreached(context: TaskContext, label: str) -> bool:
 
     This reveals that changed code has skipped something that an earlier attempt did.
     """
-    execution = context._execution
-    return execution.replay.is_unreached(_in_group(label), execution.journal.recorded)
+    outer = inside.get()
+    scopes = [context._execution.replay] if outer is None else [outer.replay, context._execution.replay]
+    return any(replay.is_unreached(_in_group(label)) for replay in scopes)
 
 
 def reject_change(context: TaskContext, difference: str) -> None:
     """End the run with `CodeChanged`, unless the task is declared with `rerun_changed`."""
-    if not context._execution.replay.rerun_changed:
-        with context._execution.interrupting():
-            raise CodeChanged(context.task_id, difference)
+    if context._execution.policy.on_change != "rerun":
+        context._execution.changed(difference)
 
 
 def _in_group(label: str) -> str:

@@ -5,28 +5,43 @@ It validates the task's input, runs the function, and decides whether an excepti
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection
 from functools import partial
 from typing import Any
+
+import msgspec
 
 from tessera import models
 from tessera.core.errors import StaleLease, TaskFailed
 from tessera.core.limits import SECOND_US
 from tessera.core.plain_json import InvalidValue
 from tessera.core.runtime import Runtime
+from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.declaration import Declaration
+from tessera.durable.ending import CLEANED_UP
 from tessera.durable.errors import ApprovalTimeout
+from tessera.durable.execution import Policy
+from tessera.durable.history.entries import RESULT
 from tessera.durable.interception import interceptor
+from tessera.durable.journal import Journal
 from tessera.durable.pauses import Limit, leaves, release_for
 from tessera.durable.run import run_async, run_sync
+from tessera.durable.stored import results
 from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit
+from tessera.worker.outcomes import Suspend
 
 
 class TaskHandler:
     """Runs one task function. Register `handle` with a worker."""
 
     def __init__(
-        self, task: Declaration, limits: Collection[Limit], attempts: dict[str, int], runtime: Runtime
+        self,
+        task: Declaration,
+        limits: Collection[Limit],
+        attempts: dict[str, int],
+        max_attempts: dict[str, int],
+        runtime: Runtime,
     ) -> None:
         """Create a handler for the declared `task`.
 
@@ -34,33 +49,54 @@ class TaskHandler:
         queue, the queue's `max_attempts` applies.
         """
         self._task, self._limits, self._attempts, self._runtime = task, limits, attempts, runtime
+        self._allowed = max_attempts | attempts
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
 
-    async def _handle_async(self, lease: models.Lease, context: Context) -> Any:
-        function = self._prepare(lease)
+    def policy(self, lease: models.Lease) -> Policy:
+        """Return how to run the task function under a lease."""
+        task = self._task
+        return Policy(task.on_change, partial(self._will_retry, lease), task.function, task.parameters.brief)
+
+    def call(self, context: TaskContext | SyncTaskContext) -> Any:
+        """Call the task function with its current arguments. Raise `Failed` if they are invalid."""
+        continuation, test = context._execution.history.continuation, interceptor.get()
+        call = self._task.parameters.call if test is None else partial(test.call_task, self._task)
         try:
-            result = await run_async(function, context, rerun_changed=self._task.rerun_changed)
+            arguments = self._task.parameters.arguments(
+                _copy(context.lease.brief) if continuation is None else continuation.output
+            )
+        except InvalidValue as error:
+            raise Failed(f"invalid arguments for {self._task.name}: {error}", retry=False) from None
+        return call(arguments, context)
+
+    async def _handle_async(self, lease: models.Lease, context: Context) -> Any:
+        self._check_attempts(lease)
+        try:
+            result = await run_async(self.call, context, self.policy(lease))
         except Exception as error:
-            if (release := self._after_error(lease, error)) is None:
+            if (release := self._after_error(context.lease, error)) is None:
                 raise
             return release
-        return self._output(result)
+        output, exact = self._output(result)
+        if exact is not None:
+            await _save_exact(context, exact)
+        return output
 
     def _handle_sync(self, lease: models.Lease, context: Context) -> Any:
-        function = self._prepare(lease)
+        self._check_attempts(lease)
         try:
-            result = run_sync(function, context, rerun_changed=self._task.rerun_changed)
+            result = run_sync(self.call, context, self.policy(lease))
         except Exception as error:
-            if (release := self._after_error(lease, error)) is None:
+            if (release := self._after_error(context.lease, error)) is None:
                 raise
             return release
-        return self._output(result)
+        output, exact = self._output(result)
+        if exact is not None:
+            asyncio.run_coroutine_threadsafe(_save_exact(context, exact), context.loop).result()
+        return output
 
-    def _prepare(self, lease: models.Lease) -> Any:
-        """Check that this attempt may run, and return the task function with its arguments bound.
-
-        Raise `Failed` if the task's input is invalid or the task has no retries left.
-        """
+    def _check_attempts(self, lease: models.Lease) -> None:
+        """Raise `Failed` if the task has no retries left."""
         # After a crash, the store retries up to the queue's `max_attempts`, which can exceed `retries`.
         if self._is_exhausted(lease, lease.failures):
             raise Failed(
@@ -68,12 +104,18 @@ class TaskHandler:
                 "its worker was killed or its lease expired",
                 retry=False,
             )
-        test = interceptor.get()
-        call = self._task.parameters.call if test is None else partial(test.call_task, self._task)
-        try:
-            return partial(call, self._task.parameters.arguments(lease.brief))
-        except InvalidValue as error:
-            raise Failed(f"invalid arguments for {self._task.name}: {error}", retry=False) from None
+
+    def _will_retry(self, lease: models.Lease, error: BaseException, failures: int) -> bool:
+        has_attempts = failures + 1 < self._allowed.get(lease.queue, 0)
+        return self._release_for(error) is not None or (has_attempts and not self._final_causes(error))
+
+    def _release_for(self, error: BaseException) -> Release | None:
+        uses, now_seconds = self._task.fields.get("uses", ()), self._runtime.now_us() / SECOND_US
+        return None if _is_final(error) else release_for(error, self._limits, uses, now_seconds)
+
+    def _final_causes(self, error: BaseException) -> list[BaseException]:
+        never = (TaskFailed, ApprovalTimeout, *self._task.no_retry)  # the first two need a person
+        return [each for each in leaves(error) if isinstance(each, never) or _is_final(each)]
 
     def _is_exhausted(self, lease: models.Lease, failures: int) -> bool:
         return lease.queue in self._attempts and failures >= self._attempts[lease.queue]
@@ -87,28 +129,39 @@ class TaskHandler:
         """
         if isinstance(error, Stopped | Unfit | StaleLease) or _is_final(error):
             return None
-        uses, now_seconds = self._task.fields.get("uses", ()), self._runtime.now_us() / SECOND_US
-        if (release := release_for(error, self._limits, uses, now_seconds)) is not None:
+        if (release := self._release_for(error)) is not None:
             return release
-        never = (TaskFailed, ApprovalTimeout, *self._task.no_retry)  # a retry would replay the first two
-        final = [each for each in leaves(error) if isinstance(each, never) or _is_final(each)]
+        final = self._final_causes(error)
         if not final and not self._is_exhausted(lease, lease.failures + 1):
             return None
         shown = final[0] if final else error
         text = str(shown) if isinstance(shown, Failed) else f"{type(shown).__name__}: {shown}"
         raise Failed(text, retry=False) from error
 
-    def _output(self, result: Any) -> Any:
-        if isinstance(result, Split | Park | Release):
-            return result
+    def _output(self, result: Any) -> tuple[Any, Any]:
+        if isinstance(result, Suspend | Split | Park | Release):
+            return result, None
         try:
-            return self._task.parameters.output(result)
+            return (None, None) if result is CLEANED_UP else results.pack(self._task.parameters, result)
         except InvalidValue as error:
             raise Failed(
                 f"invalid result of {self._task.name}: {error}. The task is not retried: correct the "
                 "function or its return type, then run `tessera retry`",
                 retry=False,
             ) from None
+
+
+async def _save_exact(context: Context, exact: Any) -> None:
+    """Store what the task's canonical JSON output cannot express, as the task's last step."""
+    journal, lease = Journal(context.held_lease), context.lease
+    key = f"{RESULT}{lease.claimed_at}:{journal.new_key()}"  # sorts after those of earlier attempts
+    journal.add({"key": key, "name": "result", "kind": "internal", "output": exact})
+    await journal.flush()
+
+
+def _copy(brief: Any) -> Any:
+    """Copy a task's input. The function may change its arguments, and can run twice under one lease."""
+    return msgspec.json.decode(msgspec.json.encode(brief))
 
 
 def _is_final(error: BaseException) -> bool:

@@ -1,158 +1,198 @@
-"""Read and write a task's recorded steps on behalf of the worker that holds its lease.
+"""Read and write a task's history on behalf of the worker that holds its lease.
 
-All coroutines here run on the worker's event loop. Only `record_directly` is for other threads.
+Coroutines run on the worker's event loop. The other methods are safe in any thread.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
+from itertools import count
 from typing import Any, Final
 
 import msgspec
 
 from tessera import models
+from tessera.core import limits
 from tessera.core.errors import TesseraError
-from tessera.core.limits import (
-    BATCH_BYTES_MAX,
-    BLOB_BYTES_MAX,
-    PAGE_MAX,
-    STEP_OUTPUT_BYTES_MAX,
-    STEPS_PER_RECORD_MAX,
+from tessera.durable.history import legacy
+from tessera.durable.history.entries import (
+    CONTINUED,
+    FORMAT,
+    SCOPE,
+    AnyEvent,
+    Continued,
+    Entry,
+    Returned,
+    Row,
+    digest,
 )
 from tessera.library import Tessera
 from tessera.worker.held_lease import HeldLease
 
-Entry = dict[str, Any]  # an item of `record_steps`
-_SCOPE: Final = "scope"
+_EVENTS: Final = msgspec.json.Decoder(AnyEvent)
+_OVERSIZED: Final = {"type": "oversized"}  # in place of a large detail, which is then part of the output
+# A worker that knows only the first format fails on the missing run number, instead of repeating every step.
+_FORMAT_ROW: Final = {"key": FORMAT, "name": FORMAT, "kind": "internal", "output": 2, "detail": {"run": None}}
+_UPGRADE_ROW: Final = {"key": "upgraded", "name": "upgraded", "kind": "internal"}
 
 
 class Journal:
-    """The recorded steps of one task. Concurrent writes are batched into one request to the store.
+    """The stored rows of one task. New rows are queued, and written in order and in batches.
 
     Attributes:
-        recorded: The steps that earlier attempts recorded, by key, oldest first. Filled by `open`.
-        scope: The journal's random id, from which the steps' idempotency keys are derived. It is the same
-            in all attempts, and after a requeue that keeps the steps.
+        scope: The history's random id, from which idempotency keys and children's ids derive. It is empty
+            until the history exists, and a requeue that keeps the steps also keeps it.
+        is_legacy: True if the task began in the first journal format.
+        stored: The keys of the rows that were loaded.
+        unsent: The queued rows by key, with their outputs as JSON.
+        barrier: The key of the last row that must be durable before an effect starts.
     """
 
     def __init__(self, held: HeldLease) -> None:
-        self.recorded: dict[str, models.Step] = {}
-        self.scope = ""
-        self._held = held
-        self._task_id = held.lease.task_id
-        self._opening: asyncio.Task[None] | None = None
-        self._unsent: list[tuple[Entry, int, asyncio.Future[None]]] = []
-        self._sending: asyncio.Task[None] | None = None
+        self.scope = self.barrier = ""
+        self.is_legacy = False
+        self.stored: set[str] = set()
+        self.unsent: dict[str, tuple[Row, bytes]] = {}
+        self._held, self._store, self._task_id = held, held.link.store, held.lease.task_id
+        self._sending = asyncio.Lock()
+        self._numbers = count(1)
+        self._run = ""
 
-    async def open(self) -> None:
-        """Load the task's recorded steps from the store. Later calls wait for the same load."""
-        if self._opening is None:
-            self._opening = asyncio.create_task(self._load())
-        await asyncio.shield(self._opening)
-
-    async def _load(self) -> None:
-        if self._held.lease.attempts > 1:
-            await self._read()
+    async def create(self) -> list[Entry]:
+        """Start the history. Return its entries if it exists already, as it does after a requeue."""
         scope = self._held.link.runtime.new_id("")
-        if _SCOPE not in self.recorded:
-            entry = {"key": _SCOPE, "name": _SCOPE, "kind": "internal", "output": scope}
-            if (await self._held.request(partial(self._send, [entry]))).existing:
-                await self._read()  # the task is a requeue
-        self.scope = self.recorded[_SCOPE].output if _SCOPE in self.recorded else scope
+        rows: list[Row] = [{"key": SCOPE, "name": SCOPE, "kind": "internal", "output": scope}, _FORMAT_ROW]
+        existing = (await self._held.request(partial(self._send, rows))).existing
+        if SCOPE not in existing:
+            self.scope = scope
+            return []
+        if FORMAT not in existing:
+            await self._held.request(partial(self._send, [_UPGRADE_ROW]))
+        return await self.read()
 
-    async def _read(self) -> None:
+    async def read(self) -> list[Entry]:
+        """Return the entries since the task last continued as new."""
+        rows = await self.pages("steps", self._page)
+        self.stored = {row.key for row in rows}
+        self.scope = next((row.output for row in rows if row.key == SCOPE), "")
+        self.is_legacy = bool(self.scope) and (FORMAT not in self.stored or "upgraded" in self.stored)
+        if self.is_legacy:
+            self.add(_UPGRADE_ROW)
+            self.add(_FORMAT_ROW)
+        entries = legacy.convert([row for row in rows if legacy.is_legacy(row)], self._held.lease.inputs)
+        self.is_legacy |= bool(entries)
+        entries += [await self._entry(row) for row in rows if not legacy.is_legacy(row)]
+        if entries and isinstance(first := entries[0].event, Continued):
+            self.scope = first.scope
+        return entries
+
+    async def pages(self, field: str, read: Callable[[int], Awaitable[Any]]) -> list[Any]:
+        """Return the items in `field` of every page. `read` takes a cursor."""
+        items: list[Any] = []
         cursor, more = 0, True
         while more:
-            page = await self._held.request(partial(self._page, cursor))
-            self.recorded.update((step.key, step) for step in page.steps)
+            page = await self._retrying(read, cursor)
+            items += getattr(page, field)
             cursor, more = page.cursor, page.more
+        return items
 
-    async def _page(self, after: int, token: int) -> models.Steps:
-        return await self._held.link.store.steps(self._task_id, after=after, limit=PAGE_MAX)
+    async def download(self, blobs: Iterable[str], task_id: str = "") -> Any:
+        """Return a large output of this task, or of the task `task_id`."""
+        read = partial(self._store.step_blob, task_id or self._task_id)
+        return msgspec.json.decode(b"".join([await self._retrying(read, sha256) for sha256 in blobs]))
 
-    async def large_output(self, step: models.Step) -> Any:
-        """Download and decode a step's output that was too large to store inline."""
-        parts = [await self._held.request(partial(self._blob, sha256)) for sha256 in step.blobs]
-        return msgspec.json.decode(b"".join(parts))
+    async def load_output(self, entry: Entry) -> None:
+        """Download an entry's large output."""
+        entry.output, entry.blobs = await self.download(entry.blobs), ()
 
-    async def _blob(self, sha256: str, token: int) -> bytes:
-        return await self._held.link.store.step_blob(self._task_id, sha256)
+    def new_key(self) -> str:
+        """Return a row key that no other run of the task uses."""
+        self._run = self._run or digest(self._held.link.runtime.new_id(""), self._held.lease.attempts)[:12]
+        return f"{self._run}.{next(self._numbers)}"
 
-    async def record(self, entries: Iterable[Entry]) -> None:
-        """Store entries in order, and return once they are durable.
+    def save(self, entry: Entry, columns: dict[str, Any]) -> None:
+        """Give a new entry its key, and queue it."""
+        entry.key = columns.get("key") or self.new_key()
+        detail, output = msgspec.to_builtins(entry.event), entry.output
+        if len(msgspec.json.encode(detail)) > limits.STEP_DETAIL_BYTES_MAX:
+            detail, output = _OVERSIZED, {"output": output, "detail": detail}
+        row = {"key": entry.key, "name": entry.name, "kind": "internal", "detail": detail, "output": output}
+        self.add(row | columns)
 
-        If the caller is cancelled, entries that were already queued are still stored.
+    def add(self, row: Row) -> None:
+        """Queue a row, unless one with its key was loaded."""
+        if row["key"] not in self.stored:
+            text = msgspec.json.encode(row.get("output"))  # now, because the function may change the value
+            self.unsent[row["key"]] = row, text
+            if row.get("kind", "step") != "step":  # a step's outcome is durable before the function sees it
+                self.barrier = row["key"]
+
+    async def flush(self, until: str | None = None) -> None:
+        """Write the queued rows, at least up to the key `until`, and return once they are durable.
 
         Raises:
             StaleLease: The lease has ended. Nothing more can be recorded.
         """
-        loop, waiting = asyncio.get_running_loop(), []
-        for entry in entries:
-            text = msgspec.json.encode(entry.get("output"))
-            if len(text) > STEP_OUTPUT_BYTES_MAX:
-                entry, text = {**entry, "output": None, "blobs": await self._upload(text)}, b""
-            waiting.append(loop.create_future())
-            self._unsent.append((entry, len(text), waiting[-1]))
-        if waiting:
-            if self._sending is None:
-                self._sending = asyncio.create_task(self._send_all())
-            await (waiting[0] if len(waiting) == 1 else asyncio.gather(*waiting))
+        async with self._sending:
+            while self.unsent if until is None else until in self.unsent:
+                if rows := [await self._within_limit(*item) for item in self._next_batch()]:
+                    await self._held.request(partial(self._send, rows))
+                    self._sent(rows)
 
-    def record_directly(self, store: Tessera, entry: Entry) -> bool:
-        """Try to record one step from the calling thread, bypassing the event loop.
+    def flush_directly(self, store: Tessera) -> None:
+        """Try to write one batch from the calling thread, which is faster. `flush` handles what remains.
 
-        Return False if the output is too large or the write fails. The caller should then use `record`, which
-        handles both cases. Recording the same step twice is harmless.
+        Both may send the same rows. That is harmless, because the first write of a key wins.
         """
-        if len(msgspec.json.encode(entry["output"])) > STEP_OUTPUT_BYTES_MAX:
-            return False
-        try:
-            store.record_steps(self._task_id, self._held.lease.fencing_token, [entry])
-        except TesseraError:
-            return False
-        self._held.checkpoint_saved()
-        return True
+        batch = self._next_batch()
+        if batch and all(len(text) <= limits.STEP_OUTPUT_BYTES_MAX for _, text in batch):
+            rows = [row | {"output": msgspec.json.decode(text)} for row, text in batch]
+            try:
+                store.record_steps(self._task_id, self._held.lease.fencing_token, rows)
+            except TesseraError:
+                return
+            self._sent(rows)
 
-    async def _upload(self, text: bytes) -> list[str]:
-        parts = (text[start : start + BLOB_BYTES_MAX] for start in range(0, len(text), BLOB_BYTES_MAX))
-        return [await self._held.request(partial(self._put, part)) for part in parts]
+    def _page(self, after: int) -> Awaitable[models.Steps]:
+        start = None if after else CONTINUED
+        return self._store.steps(self._task_id, after=after, limit=limits.PAGE_MAX, from_last=start)
 
-    async def _put(self, data: bytes, token: int) -> str:
-        return await self._held.link.store.put_step_blob(self._task_id, token, data)
+    def _retrying(self, read: Callable[[Any], Awaitable[Any]], argument: object) -> Awaitable[Any]:
+        return self._held.request(lambda token: read(argument))
 
-    async def _send_all(self) -> None:
-        try:
-            while self._unsent:
-                batch = self._next_batch()
-                failure = None
-                try:
-                    await self._held.request(partial(self._send, [entry for entry, _, _ in batch]))
-                    self._held.checkpoint_saved()
-                except Exception as error:  # passed on to the callers
-                    failure = error
-                for future in (future for _, _, future in batch if not future.done()):
-                    if failure is None:
-                        future.set_result(None)
-                    else:
-                        future.set_exception(failure)
-        finally:
-            self._sending = None
+    async def _entry(self, row: models.Step) -> Entry:
+        detail, output, blobs = row.detail, row.output, tuple(row.blobs)
+        if blobs and detail["type"] != Returned.__struct_config__.tag:  # results are loaded one at a time
+            output, blobs = await self.download(blobs), ()
+        if detail == _OVERSIZED:
+            detail, output = output["detail"], output["output"]
+        return Entry(row.key, row.name, _EVENTS.decode(msgspec.json.encode(detail)), output, blobs)
 
-    def _next_batch(self) -> list[tuple[Entry, int, asyncio.Future[None]]]:
-        count = total = 0
-        for _, size, _ in self._unsent[:STEPS_PER_RECORD_MAX]:
-            if (total := total + size) > BATCH_BYTES_MAX:
+    def _next_batch(self) -> list[tuple[Row, bytes]]:
+        batch, total = [], 0
+        for row, text in list(self.unsent.values())[: limits.STEPS_PER_RECORD_MAX]:
+            total += min(len(text), limits.STEP_OUTPUT_BYTES_MAX) + limits.STEP_DETAIL_BYTES_MAX
+            if total > limits.BATCH_BYTES_MAX:
                 break
-            count += 1
-        batch, self._unsent = self._unsent[:count], self._unsent[count:]
+            batch.append((row, text))
         return batch
 
-    async def _send(self, entries: list[Entry], token: int) -> models.StepsRecorded:
-        return await self._held.link.store.record_steps(self._task_id, token, entries)
+    async def _within_limit(self, row: Row, text: bytes) -> Row:
+        size, length = len(text), limits.BLOB_BYTES_MAX
+        if size <= limits.STEP_OUTPUT_BYTES_MAX:
+            return row | {"output": msgspec.json.decode(text)}
+        uploads = (partial(self._put, text[start : start + length]) for start in range(0, size, length))
+        return row | {"output": None, "blobs": [await self._held.request(upload) for upload in uploads]}
 
-    async def close(self) -> None:
-        """Wait for requests that are still in flight."""
-        if pending := [task for task in (self._opening, self._sending) if task and not task.done()]:
-            await asyncio.wait(pending)
+    def _put(self, data: bytes, token: int) -> Awaitable[str]:
+        return self._store.put_step_blob(self._task_id, token, data)
+
+    def _send(self, rows: list[Row], token: int) -> Awaitable[models.StepsRecorded]:
+        return self._store.record_steps(self._task_id, token, rows)
+
+    def _sent(self, rows: list[Row]) -> None:
+        for row in rows:
+            self.unsent.pop(row["key"], None)
+        self._held.checkpoint_saved()

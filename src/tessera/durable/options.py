@@ -68,6 +68,7 @@ class TaskOptions(CommonOptions, total=False):
     timezone: str
     every: Duration
     rerun_changed: bool
+    reuse_changed: bool
 
 
 def check_names(options: Mapping[str, Any], known: Sequence[str] | frozenset[str], where: str) -> None:

@@ -1,4 +1,4 @@
-"""Run a step and record its result, or replay what an earlier attempt recorded."""
+"""Run a step and record its outcome, or replay what an earlier attempt recorded."""
 
 from __future__ import annotations
 
@@ -6,262 +6,314 @@ import asyncio
 import contextvars
 import inspect
 import threading
-from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, wait
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import Any, Final
 
-import msgspec
-
-from tessera import models
 from tessera.core.limits import SECOND_US
+from tessera.core.plain_json import InvalidValue
 from tessera.durable import values
-from tessera.durable.errors import CodeChanged
-from tessera.durable.execution import Execution
+from tessera.durable.dispatch import Dispatcher, Inside, inside
+from tessera.durable.history import entries as events
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import Entry, digest
+from tessera.durable.inputs import Inputs
 from tessera.durable.interception import interceptor
-from tessera.durable.journal import Entry
-from tessera.durable.replay import Call, digest
-from tessera.durable.shape_builder import shape_of
-from tessera.durable.step_failures import FAILED, Failure, describe_error, rebuild_error, text_of
-from tessera.durable.usage import RunningStep, running_step
+from tessera.durable.scheduling import loop_hooks
+from tessera.durable.step_options import StepOptions
+from tessera.durable.stored import codec
+from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
+from tessera.durable.usage import RunningStep, Usage, running_step
 from tessera.triage.causes import truncate_error
 from tessera.worker.attempt import is_async
 from tessera.worker.outcomes import Failed
 
-# A step that was cancelled, usually by a timeout, is given this much longer to be cancelled again.
+# If the history lacks what cancelled a step, a replay waits this much longer for it to happen again.
 CANCEL_MARGIN_SECONDS: Final = 1.0
 
 
-class Step:
-    """One call of `context.step`.
-
-    Identical steps are told apart by the order in which their `Step` objects are created. So `context.step`
-    must create the object immediately: an `await` before that could change the order on a replay.
-    """
+class Step(Call):
+    """One call of `context.step`."""
 
     def __init__(
-        self, execution: Execution, name: str, function: partial[Any], branch: object = None
+        self,
+        calls: Dispatcher,
+        name: str,
+        function: partial[Any],
+        options: StepOptions,
+        inputs: Inputs | None = None,
     ) -> None:
-        execution.check()
-        self._execution = execution
-        self._function = function
-        target, outer = function.func, running_step.get()
-        with execution.interrupting():
-            if not isinstance(name, str) or not name:
-                raise Failed("a step needs a name: context.step('name', function, *args)", retry=False)
-            inputs, opaque = values.fingerprint([list(function.args), function.keywords])
-            self._call = execution.replay.identify(
-                name,
-                getattr(target, "__name__", type(target).__name__),
-                inputs,
-                "" if outer is None else outer.key,
-                opaque=[target, *opaque],
-                nested=outer is not None,
-                branch=branch,
-            )
-        self._caught = execution.failures.before(self._call)
-        self._measured: dict[str, Any] = {}
-        self._failure_detail: dict[str, Any] = {}
-
-    @property
-    def call(self) -> Call:
-        """The step's name, its position in the task function, and the key of its recorded result."""
-        return self._call
+        """Place a step. By default, its `inputs` are the function, its arguments and what it captures."""
+        self._calls, self._execution, self._function, self._options = (
+            calls,
+            calls.execution,
+            function,
+            options,
+        )
+        if not isinstance(name, str) or not name:
+            message = "a step needs a name: context.step('name', function, *args)"
+            self._execution.interrupt(Failed(message, retry=False))
+        super().__init__("step", name, inputs or calls.reader.of_step(name, function))
+        self._usage, self._seconds = Usage(), 0.0
+        calls.place(self, options.key, partial(self._legacy_identity, name))
 
     async def run(self) -> Any:
-        """Run the step and record its result, or return the result that is already recorded.
-
-        A synchronous step function runs in its own thread.
-        """
-        execution = self._execution
-        with execution.working():
-            execution.check()
-            if not execution.number:
-                await execution.on_loop(execution.open())
-            if (entry := execution.find(self._call)) is not None and entry.detail.get("cancelled"):
-                await self._expect_cancellation(entry)
-                entry = execution.journal.recorded.get(self._call.key)
-            if entry is None:
-                return await self._run_and_record()
-            loading = None
-            if entry.blobs:
-                loading = asyncio.create_task(execution.on_loop(execution.journal.large_output(entry)))
-            await execution.take_turn(entry.detail, loading)
-            return self._replay(entry, entry.output if loading is None else loading.result())
-
-    async def _run_and_record(self) -> Any:
-        execution = self._execution
-        if execution.may_be_stale:
-            await execution.on_loop(execution.confirm_lease())
-        start_us = execution.elapsed_us()
+        """Return the recorded result, or run the step. A synchronous function gets its own thread."""
+        while (entry := await self._calls.outcome(self)) is not None:
+            if not isinstance(entry.event, events.Abandoned):
+                return self._replay(entry)
+            await self._replay_cancellation(entry.event)
+        task, scheduler = asyncio.current_task(), self._calls.scheduler()
+        assert task is not None
+        cancellations, value, error = task.cancelling(), None, None
+        with self._occupying(task):
+            try:
+                value = await self._attempts()
+            except (Exception, asyncio.CancelledError) as raised:
+                error = raised
+            entry, result = self._record(value, error, task.cancelling() > cancellations)
         try:
-            with self._running() as step:
-                function = self._function_to_run()
-                value = function() if is_async(inspect.unwrap(function.func)) else await _in_thread(function)
-                value = await value if inspect.isawaitable(value) else value
-        except Exception:
-            await execution.take_turn(self._failure_detail)
+            if scheduler is not None:
+                await scheduler.deliver(self, entry)
+            else:
+                await self._execution.on_loop(self._execution.journal.flush(entry.key))
+                self._calls.delivered(self, entry)
+        except asyncio.CancelledError as late:
+            if scheduler is None or not scheduler.is_reacting:  # or else a replay is cancelled, too
+                self._record(None, late, was_cancelled=True)
             raise
-        entries, result = self._convert(value, step)
-        try:
-            await execution.take_turn(entries[-1]["detail"], execution.on_loop(execution.record(entries)))
-        except asyncio.CancelledError as error:  # the function never sees this result, so a replay must not
-            self._measured = {"duration_seconds": (execution.elapsed_us() - start_us) / SECOND_US}
-            self._note_failure(error, {})
-            raise
+        if error is not None:
+            raise self._execution.raising(error, entry)
         return result
 
     def run_blocking(self) -> Any:
-        """Run or replay the step from a synchronous task function, and return its result."""
-        execution = self._execution
-        if not execution.number:
-            execution.blocking(execution.open())
-        if (entry := execution.find(self._call)) is not None and not entry.detail.get("cancelled"):
-            large = entry.blobs and execution.blocking(execution.journal.large_output(entry))
-            return self._replay(entry, large if entry.blobs else entry.output)
-        if execution.may_be_stale:
-            execution.blocking(execution.confirm_lease())
-        with self._running() as step:
-            value = self._function_to_run()()
-            value = asyncio.run(value) if inspect.iscoroutine(value) else value
-        entries, result = self._convert(value, step)
-        execution.record_blocking(entries)
+        """Return the recorded result, or run the step in the calling thread."""
+        if (entry := self._calls.outcome_blocking(self)) is not None:
+            return self._replay(entry)
+        execution, value, error = self._execution, None, None
+        try:
+            value = self._attempts_blocking()
+        except Exception as raised:
+            error = raised
+        entry, result = self._record(value, error, was_cancelled=False)
+        execution.journal.flush_directly(execution.worker.store)
+        if entry.key in execution.journal.unsent:
+            execution.blocking(execution.journal.flush(entry.key))
+        self._calls.delivered(self, entry)
+        if error is not None:
+            raise execution.raising(error, entry)
         return result
 
-    def _function_to_run(self) -> partial[Any]:
-        test = interceptor.get()
-        return self._function if test is None else test.step_function(self._call.name, self._function)
+    def _legacy_identity(self, name: str) -> list[str]:
+        function, outer = self._function, inside.get()
+        inputs = values.fingerprint([list(function.args), function.keywords])[0]
+        target = getattr(function.func, "__name__", type(function.func).__name__)
+        return [name, target, inputs, "" if outer is None else outer.key]
 
-    async def _expect_cancellation(self, entry: models.Step) -> None:
-        """Replay a step that was cancelled last time, by sleeping so that the same timeout can fire again.
+    # Replaying
 
-        The sleep lasts a little longer than the earlier run did. If nothing cancels the sleep, the caller
-        runs the step normally.
-        """
+    def _replay(self, entry: Entry) -> Any:
+        execution, event = self._execution, entry.event
+        assert isinstance(event, events.End)
+        if isinstance(event.changes, str):
+            message = (
+                f"step {self.name!r} changed its inputs, and a replay cannot redo that: {event.changes}. "
+                "Return the new value instead, then run `tessera retry --from-scratch`"
+            )
+            execution.interrupt(Failed(message, retry=False))
         try:
-            await asyncio.sleep(entry.detail["run_seconds"] + CANCEL_MARGIN_SECONDS)
-        except asyncio.CancelledError as error:
-            self._execution.failures.add(Failure(entry.key, self._call.branch, error, None))
-            raise
+            if event.changes:
+                self.inputs.apply(codec.load(*event.changes))
+            if isinstance(event, events.Returned):
+                return self._restore(entry, event.types)
+        except InvalidValue as error:
+            execution.changed(f"the recorded result of step {self.name!r} does not fit its type: {error}")
+        raise execution.raising(rebuild_error(entry.output), entry)
 
-    def _replay(self, entry: models.Step, output: Any) -> Any:
-        execution = self._execution
-        execution.latest_result = max(execution.latest_result, entry.detail["run"])
-        if entry.error is not None:
-            error = rebuild_error(output)
-            execution.failures.add(Failure(entry.key, self._call.branch, error, None))
-            raise error
-        execution.deferred += execution.failures.handled(self._caught)
-        with execution.interrupting():
+    def _restore(self, entry: Entry, types: Any) -> Any:
+        hint, output = values.return_hint(self._function), self._take_output(entry)
+        if entry.is_legacy:
+            return values.from_json(output, values.resolve(types["type"]) if "type" in types else hint)
+        return codec.load(output, types, hint)
+
+    def _take_output(self, entry: Entry) -> Any:
+        """Return an entry's output and free it, unless the retry of an outer step may need it."""
+        output = entry.output
+        if inside.get() is None:
+            entry.output = None
+        return output
+
+    async def _replay_cancellation(self, event: events.Abandoned) -> None:
+        """Raise the cancellation that ended the step. Return if none comes, so that the step must run."""
+        if self.cancellation is not None or not event.was_cancelled:
+            raise self.cancellation or asyncio.CancelledError
+        if scheduler := self._calls.scheduler():
+            scheduler.expire_timeout_of(self)
+        with self._occupying(asyncio.current_task()):
+            await asyncio.sleep(event.seconds + CANCEL_MARGIN_SECONDS)
+        assert self.end is not None
+        if not (self.end.bit & self._execution.history.setbacks or self.identity.outer):
+            self._execution.changed(f"step {self.name!r} was cancelled in an earlier attempt, but is not now")
+        self._execution.history.withdraw(self.end.bit)
+
+    # Running
+
+    async def _attempts(self) -> Any:
+        execution, seconds = self._execution, self._options.timeout
+        while True:
+            if not execution.is_ready_for_effect:
+                await execution.on_loop(execution.prepare_effect())
+            timeout = None if seconds is None else asyncio.timeout(seconds)
             try:
-                if "type" in entry.detail:
-                    return values.from_json(output, values.resolve(entry.detail["type"]))
-                return values.from_json(output, values.return_hint(self._function))
-            except values.InvalidValue as error:
-                difference = f"the recorded result of step {entry.name!r} does not fit its type: {error}"
-                raise CodeChanged(execution.held.lease.task_id, difference) from None
+                with self._attempt() as function:
+                    async with timeout or nullcontext():
+                        is_direct = is_async(inspect.unwrap(function.func))
+                        value = function() if is_direct else await asyncio.wrap_future(_in_thread(function))
+                        return await value if inspect.isawaitable(value) else value
+            except Exception as error:
+                if timeout is not None and timeout.expired() and type(error) is TimeoutError:
+                    error.args = self._timeout().args
+                if (pause := self._retry_pause(error)) is None:
+                    raise
+            await execution.on_loop(execution.journal.flush())
+            await asyncio.sleep(pause)
+
+    def _attempts_blocking(self) -> Any:
+        execution, seconds = self._execution, self._options.timeout
+        while True:
+            if not execution.is_ready_for_effect:
+                execution.blocking(execution.prepare_effect())
+            try:
+                with self._attempt() as function, loop_hooks.paused():
+                    if seconds is None:
+                        return _completed(function)
+                    if wait([future := _in_thread(partial(_completed, function))], seconds).not_done:
+                        raise self._timeout()
+                    return future.result()
+            except Exception as error:
+                if (pause := self._retry_pause(error)) is None:
+                    raise
+            execution.blocking(execution.journal.flush())
+            with execution.interrupting():
+                execution.worker.wait(pause)
+
+    def _timeout(self) -> TimeoutError:
+        return TimeoutError(f"step {self.name!r} did not finish within {self._options.timeout:g} s")
 
     @contextmanager
-    def _running(self) -> Iterator[RunningStep]:
-        """Context manager that times a step's function and remembers any exception that it raises."""
-        execution, call = self._execution, self._call
+    def _occupying(self, task: asyncio.Task[Any] | None) -> Iterator[None]:
+        """Context manager during which the task is not suspended, and `task` is not the function's code."""
+        if (scheduler := self._calls.scheduler()) is None:
+            yield
+            return
+        self._execution.running[self] = task
+        try:
+            with loop_hooks.paused():
+                yield
+        finally:
+            del self._execution.running[self]
+            scheduler.wake()
+
+    @contextmanager
+    def _attempt(self) -> Iterator[partial[Any]]:
+        """Context manager that yields the function to call, and measures the call."""
+        execution, key, test = self._execution, self.identity.key, interceptor.get()
         execution.check()
         with execution.interrupting():
             execution.worker.check()
-        step = RunningStep(call.key, call.name, digest(execution.journal.scope, call.key))
-        token, start_us = running_step.set(step), execution.elapsed_us()
+        execution.has_run_step = True
+        step = RunningStep(key, self.name, digest(execution.journal.scope, key), self._usage)
+        tokens, start_us = (
+            (running_step.set(step), inside.set(Inside(execution, key))),
+            execution.elapsed_us(),
+        )
         try:
-            try:
-                yield step
-            finally:
-                running_step.reset(token)
-                self._measured = {"duration_seconds": (execution.elapsed_us() - start_us) / SECOND_US}
-                for index, fields in enumerate(
-                    list(step.usage.other_models.values())
-                ):  # a step has one model
-                    key, detail = f"{call.key}:cost:{execution.number}:{index}", {"run": execution.number}
-                    execution.deferred.append({"key": key, "name": "cost", "detail": detail, **fields})
-        except (Exception, asyncio.CancelledError) as error:
-            self._note_failure(error, step.usage.fields)
-            raise
+            yield self._function if test is None else test.step_function(self.name, self._function)
+        finally:
+            running_step.reset(tokens[0])
+            inside.reset(tokens[1])
+            self._seconds = (execution.elapsed_us() - start_us) / SECOND_US
 
-    def _note_failure(self, error: BaseException, usage: Mapping[str, Any]) -> None:
-        execution, call = self._execution, self._call
-        key = f"{call.key}{FAILED}{execution.number}"
-        cancelled = {"cancelled": True, "run_seconds": execution.run_seconds()}
-        entry = execution.entry(
-            call,
-            "step",
-            key=key,
-            error=truncate_error(f"{type(error).__name__}: {text_of(error)}"),
-            output=describe_error(error),
-            detail=cancelled if isinstance(error, asyncio.CancelledError) else execution.next_turn(),
-            **self._measured,
-            **usage,
+    def _retry_pause(self, error: Exception) -> float | None:
+        """Record a failure and return the seconds until the step's next try, or None if it gets none."""
+        execution, options, history = self._execution, self._options, self._execution.history
+        assert self.record is not None
+        has_retries = self.record.retries < (options.retries or 0)
+        if execution.interruption or not (has_retries and options.is_retryable(error)):
+            return None
+        self._append(events.Retried(self.identity), None, error)
+        inner = sum(each.end.bit for each in history.inside(self.identity.key) if each.end)
+        history.withdraw(inner & history.setbacks)
+        return (
+            0 if interceptor.get() else options.pause(self.record.retries, error, execution.held.link.runtime)
         )
-        self._failure_detail = entry["detail"]
-        execution.failures.add(Failure(key, call.branch, error, entry))
 
-    def _convert(self, value: Any, step: RunningStep) -> tuple[list[Entry], Any]:
-        """Convert a step's return value to JSON for recording.
+    # Recording
 
-        Return the step records to write to the store, and a copy of the value decoded from the JSON. The task
-        function gets the copy, so that the first run and every replay see the same value.
-        """
-        execution = self._execution
-        execution.latest_result = execution.number
-        step.usage.complete_from(value)
-        with execution.interrupting():
-            try:
-                output, result, detail = _round_trip(value, values.return_hint(self._function))
-                _require_unicode(output)
-            except values.InvalidValue as error:
-                self._note_failure(error, step.usage.fields)
-                if type(value).__module__ == "tessera.durable.handle":  # which imports this module
-                    raise Failed(
-                        f"step {step.name!r} returned a task handle, which cannot be saved as a result. "
-                        "Instead of enqueuing in a step, use context.enqueue(task, ...). The step has "
-                        f"already enqueued {value.task_id}. Unless you chose that id, cancel that task "
-                        "before you retry, to avoid a duplicate",
-                        retry=False,
-                    ) from None
-                raise Failed(
-                    f"the result of step {step.name!r} cannot be recorded: {error}. Return JSON values, "
-                    "dataclasses or models, then retry the task.",
-                    retry=False,
-                ) from None
-        fields = self._measured | step.usage.fields
-        entry = execution.entry(
-            self._call, "step", output=output, detail=detail | execution.next_turn(), **fields
+    def _record(self, value: Any, error: BaseException | None, was_cancelled: bool) -> tuple[Entry, Any]:
+        """Append the step's outcome. Return the entry, and the result as every replay will see it."""
+        execution, call = self._execution, self.identity
+        is_cancelled = isinstance(error, asyncio.CancelledError)
+        if error is not None and (execution.is_over or execution.interruption):  # not the step's own failure
+            self._record_costs([self._usage.fields])
+            raise error
+        changes = None if is_cancelled else self._changes()
+        call.check = self.inputs.check()
+        if is_cancelled:
+            event = events.Abandoned(call, was_cancelled, seconds=execution.run_seconds())
+            return self._append(event, None, error), None
+        if error is not None:
+            is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
+            failure = events.Raised(call, was_cancelled, changes, is_final)
+            return self._append(failure, describe_error(error), error), None
+        self._usage.complete_from(value)
+        try:
+            output, types, result = codec.dump(value, values.return_hint(self._function))
+        except InvalidValue as invalid:
+            self._append(events.Retried(call), None, invalid)
+            execution.interrupt(Failed(_unrecordable(self.name, value, invalid), retry=False))
+        self._take_output(entry := self._append(events.Returned(call, was_cancelled, changes, types), output))
+        return entry, result
+
+    def _changes(self) -> list[Any] | str | None:
+        try:
+            return list(codec.dump(changes)[:2]) if (changes := self.inputs.changes()) else None
+        except InvalidValue as error:
+            return error.reason
+
+    def _append(self, event: events.Event, output: Any, error: BaseException | None = None) -> Entry:
+        columns = {"kind": "step", "duration_seconds": self._seconds, **self._usage.fields}
+        if error is not None:
+            columns["error"] = truncate_error(f"{type(error).__name__}: {text_of(error)}")
+        self._record_costs([])
+        return self._execution.history.append(event, self.name, output, **columns)
+
+    def _record_costs(self, costs: list[dict[str, Any]]) -> None:
+        """Record `costs` and those of the step's other models, because a row has only one model."""
+        journal, usage, self._usage = self._execution.journal, self._usage, Usage()
+        for fields in filter(None, (*costs, *usage.other_models.values())):
+            journal.add({"key": journal.new_key(), "name": "cost", **fields})
+
+
+def _unrecordable(name: str, value: Any, error: InvalidValue) -> str:
+    if type(value).__module__ == "tessera.durable.handle":  # which imports this module
+        return (
+            f"step {name!r} returned a task handle, which cannot be saved as a result. Instead of enqueuing "
+            f"in a step, use context.enqueue(task, ...). The step has already enqueued {value.task_id}. "
+            "Unless you chose that id, cancel that task before you retry, to avoid a duplicate"
         )
-        # Another branch's failure may have led to this step, too.
-        return [*execution.failures.handled(self._caught), *execution.failures.unrecorded(), entry], result
+    return f"the result of step {name!r} cannot be recorded: {error}. Correct the step, then retry the task."
 
 
-def _round_trip(value: Any, hint: Any) -> tuple[Any, Any, dict[str, Any]]:
-    """Convert a step's result to JSON and back. Return `(json, decoded copy, metadata)`.
-
-    If the result does not match `hint`, it is converted according to its actual type, which is described in
-    the metadata. Failing instead would discard work that may have cost money, such as an LLM call.
-    """
-    if hint is not Any:
-        with suppress(values.InvalidValue):
-            return *values.round_trip(value, shape_of(hint)), {}
-    described = values.describe(value)
-    return *values.round_trip(value, shape_of(values.resolve(described))), {"type": described}
+def _completed(function: Callable[[], Any]) -> Any:
+    value = function()
+    return asyncio.run(value) if inspect.iscoroutine(value) else value
 
 
-def _require_unicode(output: Any) -> None:
-    """Raise `InvalidValue` for a lone surrogate, which a model's truncated JSON can contain."""
-    try:
-        msgspec.json.encode(output)
-    except UnicodeEncodeError:
-        raise values.InvalidValue("contains a lone surrogate, which is not valid Unicode") from None
-
-
-async def _in_thread(function: Callable[[], Any]) -> Any:
-    """Run a function in a new daemon thread, and await its result.
+def _in_thread(function: Callable[[], Any]) -> Future[Any]:
+    """Run a function in a new daemon thread.
 
     This avoids `asyncio.to_thread`, whose small thread pool would limit concurrent LLM calls and delay the
     worker's shutdown.
@@ -278,4 +330,4 @@ async def _in_thread(function: Callable[[], Any]) -> Any:
                 future.set_exception(error)
 
     threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
-    return await asyncio.wrap_future(future)
+    return future

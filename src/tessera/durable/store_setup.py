@@ -114,6 +114,11 @@ class StoreSetup:
         if self._different:
             log.warning("%s", _advice("the store's settings differ from the app's", self._different))
 
+    @property
+    def max_attempts(self) -> dict[str, int]:
+        """The `max_attempts` of each queue."""
+        return {name: queue.max_attempts for name, queue in self._queues.items()}
+
     def attempts(self, task: Declaration) -> dict[str, int]:
         """Return `{queue name: attempts}` wherever `task` gets fewer attempts than the queue allows.
 

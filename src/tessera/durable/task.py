@@ -19,6 +19,7 @@ from tessera.durable import options, values
 from tessera.durable.declaration import Declaration
 from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.options import CallOptions
+from tessera.durable.stored import results
 from tessera.durable.usage import idempotency_key
 
 if TYPE_CHECKING:
@@ -252,6 +253,15 @@ class Task(Generic[P, R]):
             InvalidValue: The output does not match the return type.
         """
         return cast(R, self._declaration.parameters.result(data))
+
+    def _restore(self, output: Any, exact: Any) -> R:
+        """Return the result that a stored output, and what `results.pack` added to it, stand for."""
+        return cast(R, results.unpack(self._declaration.parameters, output, exact))
+
+    def _arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a valid call's arguments by name, without options such as `priority`."""
+        names = self._declaration.parameters.signature.parameters
+        return dict(zip(names, args, strict=False)) | {name: kwargs[name] for name in names if name in kwargs}
 
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
         """Return a `title` field that gives the sizes of list arguments, such as "index (docs: 120)".

@@ -10,7 +10,9 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.core.errors import InvalidRequest
+from tessera.core.limits import PAGE_MAX
 from tessera.core.plain_json import plain_json
+from tessera.durable.waits.kinds import REJECTED
 from tessera.library import Tessera
 
 Approvals = Sequence[Any] | Mapping[str, Any] | Callable[[str], Any]
@@ -35,40 +37,41 @@ class Answers:
         self.questions: list[str] = []
         self._store, self._script = store, script
         self._remaining = deque(script if isinstance(script, Sequence) else ())
-        self._given: dict[tuple[str, object], Any] = {}
+        self._handled: set[str] = set()  # the ids of questions
+        self._given: dict[tuple[str, str], Any] = {}  # by task and question
 
-    async def answer(self, task: models.TaskView, announcement: Mapping[str, Any] | None) -> None:
-        """Answer the question that `task` has just asked, using the test's `approvals`.
+    async def answer(self, task: models.TaskView) -> None:
+        """Answer the first question that `task` waits for and that the test does not let time out."""
+        for asked in self._store.questions(task.task_id, open=True, limit=PAGE_MAX).questions:
+            if asked.park is not None and asked.question_id not in self._handled:
+                self._handled.add(asked.question_id)
+                if await self._answer(task, asked.question, asked.park):
+                    return
 
-        `announcement` holds the question's key and deadline if the task asked with `context.approval`, and is
-        None otherwise.
-        """
-        question = task.park_reason or ""
-        # One approval parks several times if its timeout is long, or if a concurrent sleep ends first.
-        identity = task.task_id, task.parks if announcement is None else announcement["key"]
-        if identity in self._given:
-            if self._given[identity] is TIMEOUT:
-                return
+    async def _answer(self, task: models.TaskView, question: str, park: int) -> bool:
+        text, is_repeated, _ = question.partition(REJECTED)
+        if is_repeated:
             raise AssertionError(
-                f"task {task.kind} rejected the test's answer {self._given[identity]!r} and asked again; "
-                f"correct the answer in `approvals`. The question: {question}"
+                f"task {task.kind} rejected the test's answer {self._given[task.task_id, text]!r} and asked "
+                f"again; correct the answer in `approvals`. The question: {question}"
             )
         self.questions.append(question)
         answer = self._next(task.kind, question)
-        answer = self._given[identity] = await answer if inspect.isawaitable(answer) else answer
+        answer = self._given[task.task_id, text] = await answer if inspect.isawaitable(answer) else answer
         if answer is TIMEOUT:
-            if (task.resume_at if announcement is None else announcement["deadline_us"]) is None:
+            if task.resume_at is None and not task.pending_children:
                 raise AssertionError(
                     f"the test answers {question!r} with TIMEOUT, but the question has no timeout and would "
                     "wait forever. Give the question a timeout, or replace TIMEOUT with a real answer"
                 )
-            return
+            return False
         try:
-            self._store.resume(task.task_id, plain_json(answer))
+            self._store.resume(task.task_id, plain_json(answer), park=park)
         except InvalidRequest as error:
             raise AssertionError(
                 f"{answer!r} is not a valid answer to {question!r}: {error.detail}"
             ) from None
+        return True
 
     def _next(self, kind: str, question: str) -> Any:
         script = self._script

@@ -14,16 +14,16 @@ from tessera.core.plain_json import InvalidValue, plain_json
 from tessera.durable import values
 from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.declaration import Declaration
-from tessera.durable.errors import CodeChanged
-from tessera.durable.execution import Suspended
+from tessera.durable.errors import CodeChanged, ContinueAsNew, Suspended
 from tessera.worker import Context, Park, Release, Split
 from tessera.worker.attempt import Handler, is_async
+from tessera.worker.outcomes import Suspend
 
 _ADVICE: Final = (
     "A task runs again from its first line after every wait or crash. Use the time, random numbers and "
     "external data only inside steps, and pass data out of a step only as its result"
 )
-_WAITS: Final = (Split, Park, Release)
+_WAITS: Final = (Suspend, Split, Park, Release)
 
 
 class Functions:
@@ -62,7 +62,7 @@ class Functions:
         self, task: Declaration, arguments: Mapping[str, Any], context: TaskContext | SyncTaskContext
     ) -> Any:
         """Call a task's function or its fake. For an async function, return an awaitable."""
-        self._task_names[task.name] = None
+        self._task_names[task.name] = self.error = None
         if task.name in self._tasks:
             call = task.parameters.signature.bind_partial()
             call.arguments.update(arguments)
@@ -150,7 +150,7 @@ class Functions:
     def _keeping_error(self) -> Iterator[None]:
         try:
             yield
-        except (Suspended, asyncio.CancelledError):
+        except (Suspended, ContinueAsNew, asyncio.CancelledError):
             raise
         except BaseException as error:  # includes the outcomes of test frameworks, such as `pytest.fail`
             self.error = self.error or error

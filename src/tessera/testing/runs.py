@@ -115,7 +115,7 @@ async def run_task_async(
         for schedule in store.schedules():
             store.remove_schedule(schedule.name)
         run = await simulation.run(worker, task_id, FOLLOW_UP_ROUNDS)
-    return replace(run, result=task.decode_result(run.result))
+        return replace(run, result=task.handle(task_id)._result())
 
 
 def run_handler(

@@ -165,8 +165,7 @@ class Simulation:
         if error is not None and report.word == reports.RELEASED:
             self._count_pause(lease, error)
         if report.word == reports.PARKED:
-            parks = [each.output for each in entries if (each.kind, each.name) == ("internal", "park")]
-            await self._answers.answer(self._store.task(lease.task_id), parks[-1] if parks else None)
+            await self._answers.answer(self._store.task(lease.task_id))
         if lease.attempts >= RUNS_PER_TASK_MAX and report.word != reports.DONE:
             raise AssertionError(
                 f"task {lease.kind} has not ended after {lease.attempts} runs; check it for an endless loop "

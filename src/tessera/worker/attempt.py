@@ -24,7 +24,7 @@ from tessera.worker import children, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
 from tessera.worker.held_lease import HeldLease, LeaseStatus
-from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Unfit
+from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Suspend, Unfit
 from tessera.worker.reports import Report
 from tessera.worker.shared_timer import SharedTimer
 
@@ -226,6 +226,9 @@ class Attempt:
             case Park(reason, resume_within, input_schema):
                 parking = self._held.park(reason, resume_within, input_schema)
                 return self._transition(parking, reports.PARKED)
+            case Suspend(fields, word):
+                sleep = Release(fields["wake_in"], reason="sleeping") if word == reports.RELEASED else None
+                return self._transition(self._held.suspend(fields), word, sleep)
             case errors.StaleLease():  # raised by the handler's own store call or by `Context.check`
                 raise outcome
             case BaseException():

@@ -48,14 +48,12 @@ async def with_outputs(store: AsyncTessera, lease: Lease) -> list[Outcome]:
 
 def caused(error: BaseException, lease: Lease) -> bool:
     """Return True if a handler's `error` is due to a child task that is dead or cancelled."""
-    if not any(child.state in ("dead", "cancelled") for child in lease.children):
-        return False
     if isinstance(error, Failed) and not error.retry and error.__cause__ is None:
-        return True
-    return any(isinstance(each, TaskFailed) for each in _related(error))
+        return any(child.state in ("dead", "cancelled") for child in lease.children)
+    return any(isinstance(each, TaskFailed) for each in causes(error))  # it may have ended during this lease
 
 
-def _related(error: BaseException) -> Iterator[BaseException]:
+def causes(error: BaseException) -> Iterator[BaseException]:
     """Yield an exception, its causes, and the members of any exception groups among them."""
     todo, seen = [error], set()
     while todo:

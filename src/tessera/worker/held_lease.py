@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from enum import Enum
 from functools import partial
@@ -80,6 +80,7 @@ class HeldLease:
         """
         self.lease = lease
         self.link = link
+        self.received_us = link.runtime.elapsed_us()
         self._slot = slot
         self._store = link.store
         self._runtime = link.runtime
@@ -314,6 +315,11 @@ class HeldLease:
                 self.lease.task_id, token, reason, resume_within, input_schema=input_schema
             )
         )
+
+    async def suspend(self, fields: Mapping[str, Any]) -> models.Waits:
+        """End the lease until one of a durable task's waits is over."""
+        send = partial(self._store.update_waits, self.lease.task_id, suspend=True, **fields)
+        return await self._end_lease(send, is_result=False)
 
     async def release(self, options: Release) -> models.TaskView:
         """Release the task without counting a failure."""

@@ -73,6 +73,18 @@ class Release(Struct, frozen=True):
     reason: str = ""
 
 
+class Suspend(Struct, frozen=True):
+    """Ends the lease of a durable task that has to wait.
+
+    Attributes:
+        fields: The arguments for `update_waits`.
+        word: How to report it: as "parked", "split" or "released".
+    """
+
+    fields: Mapping[str, Any]
+    word: str
+
+
 class Stopped(Exception):
     """Raised by `Context.check` and `Context.wait` when the worker is shutting down.
 

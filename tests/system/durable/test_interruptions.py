@@ -23,7 +23,7 @@ from tests.system.durable.workflow import STEPS, Case, Workflow
 
 pytestmark = pytest.mark.parametrize("deployment", EVERYWHERE_IF_LONG, indirect=True)
 STYLES = ("sync", "async")
-FREEZES = ("between steps #1", "inside a step #2", "before fan_out #1", "before park #1")
+FREEZES = ("between steps #1", "inside a step #2", "before update_waits #1", "before update_waits #5")
 
 
 @dataclass

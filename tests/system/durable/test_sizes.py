@@ -85,6 +85,6 @@ def test_replaying_1000_steps_takes_a_few_requests(
         watch_requests(lambda operation: nullcontext(requests.append(operation)), patch.setattr)
         worker.run_once()
 
-    assert requests == ["health", "claim", "steps", "steps", "submit"]
+    assert requests == ["health", "claim", "steps", "steps", "update_waits", "record_steps", "submit"]
     assert handle.result(timeout=0) == sum(number**2 for number in range(1_000))
     assert calls == list(range(1_000))

@@ -20,7 +20,7 @@ from tests.support.waiting import until
 from tests.system.durable.requests import watch_requests
 
 STEPS = ("draft", "check", "part 0", "part 1", "merge", "publish")
-WRITES = {"record_steps", "fan_out", "park", "release", "submit"}
+WRITES = {"record_steps", "update_waits", "submit"}
 
 
 @dataclass(frozen=True)

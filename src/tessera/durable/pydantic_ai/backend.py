@@ -30,8 +30,8 @@ from tessera.durable.pydantic_ai.identity import identify, options_digest
 
 _NO_CONFIG: Final = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
 
-# True if the agent run may start in another order, relative to other runs, when the task is replayed.
-is_concurrent: ContextVar[bool] = ContextVar("tessera_agent_is_concurrent", default=False)
+# True if the task has another run of this agent with the same inputs.
+has_twin: ContextVar[bool] = ContextVar("tessera_agent_has_twin", default=False)
 # Not an argument of the step, because arguments are part of its identity.
 _body: ContextVar[Callable[[], Awaitable[object]]] = ContextVar("tessera_operation_body")
 
@@ -85,7 +85,6 @@ class StepBackend(JournalCallableOperationBackend[None]):
         async def run() -> object:
             nonlocal executed
             executed = True
-            tool_calls.check_before_running(context, parameters)
             with groups.labelled():  # a tool's own steps are not part of the call
                 return {"result": await body(), "options": options}
 
@@ -96,7 +95,11 @@ class StepBackend(JournalCallableOperationBackend[None]):
                 recorded = await context.step(name, _operation, identify(parameters, cache_key[1:]))
         finally:
             _body.reset(token)
-        if recorded["options"] != options and is_concurrent.get():
+        if (
+            recorded["options"] != options
+            and has_twin.get()
+            and context._execution.policy.on_change != "reuse"
+        ):
             raise CodeChanged(
                 context.task_id,
                 f"step {name!r} has different instructions, settings or output type than in an earlier "

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from contextvars import ContextVar
 from functools import cached_property
 from typing import Any, Final
 
@@ -24,18 +23,15 @@ from pydantic_ai.tools import AgentDepsT
 from tessera.core.limits import REASON_BYTES_MAX
 from tessera.durable import groups
 from tessera.durable.context import current_context
-from tessera.durable.errors import CodeChanged
-from tessera.durable.execution import Suspended
+from tessera.durable.errors import CodeChanged, Suspended
 from tessera.durable.pydantic_ai import tool_calls
-from tessera.durable.pydantic_ai.backend import StepBackend, is_concurrent, task_context
+from tessera.durable.pydantic_ai.backend import StepBackend, has_twin, task_context
 from tessera.durable.pydantic_ai.identity import stable
 from tessera.durable.usage import running_step
 from tessera.worker.outcomes import Failed
 
 _QUESTION_BYTES_MAX: Final = REASON_BYTES_MAX - 1024  # leaves room for remarks
 _STRING_CHARS_MIN: Final = 20
-# The branch of the task function that started the agent run.
-_caller: ContextVar[object] = ContextVar("tessera_agent_caller", default=None)
 
 
 def _unrecordable(error: Exception) -> Failed:
@@ -114,15 +110,6 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         """Return a conversation id that is the same when the task is replayed."""
         return conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
-    def get_run_clock(self) -> None:
-        """Note which asyncio task or thread is starting the agent run, and return None (the default clock).
-
-        Tessera uses this hook only for its timing: it is called before Pydantic AI moves the run to another
-        asyncio task.
-        """
-        if self.in_durable_context:
-            _caller.set(groups.calling_branch(task_context()))
-
     async def wrap_run(self, ctx: RunContext[AgentDepsT], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
         """Run the agent, keeping its recorded steps apart from those of other agent runs.
 
@@ -132,15 +119,13 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         if not self.in_durable_context:
             return await handler()
         inputs = stable([ctx.prompt, ctx.messages]), ctx.deps
-        async with groups.group(
-            task_context(), f"{self.name}: start", inputs, _caller.get()
-        ) as is_sequential:
-            token = is_concurrent.set(not is_sequential)
+        async with groups.group(task_context(), f"{self.name}: start", inputs) as is_repeated:
+            token = has_twin.set(is_repeated)
             try:
                 with replay_scope():
                     return await super().wrap_run(ctx, handler=handler)
             finally:
-                is_concurrent.reset(token)
+                has_twin.reset(token)
 
     async def durable_sleep(self, seconds: float) -> None:
         """Sleep without holding a worker, such as while polling an LLM provider for a batch result."""

@@ -28,7 +28,8 @@ def check_before_step(context: TaskContext, parameters: object) -> list[str]:
 
     Raises:
         ApprovalRequired: An earlier attempt asked a person about this tool call, so the answer still applies.
-        CodeChanged: The model would be told that a call failed, although the tool has already run.
+        CodeChanged: The model would be told that a call failed, although the tool has already run. Or a
+            call would run, although the model was told that it failed.
     """
     if isinstance(parameters, ModelRequestParams):
         run_step, rejected = parameters.run_context.run_step - 1, _rejected_calls(parameters.run_context)
@@ -40,20 +41,13 @@ def check_before_step(context: TaskContext, parameters: object) -> list[str]:
     if not isinstance(parameters, _ToolCall):
         return []
     call = parameters.ctx.run_step, parameters.ctx.tool_call_id
-    if groups.is_unreached(context, label("asked", *call)) and not groups.is_unreached(
-        context, label("ran", *call)
-    ):
-        raise ApprovalRequired
+    if not groups.is_unreached(context, label("ran", *call)):
+        if groups.is_unreached(context, label("asked", *call)):
+            raise ApprovalRequired
+        if groups.is_unreached(context, label("rejected", *call)):
+            difference = f"a call of tool {parameters.name!r} was rejected in an earlier attempt"
+            groups.reject_change(context, f"{difference}, but now passes")
     return [label("ran", *call)]
-
-
-def check_before_running(context: TaskContext, parameters: object) -> None:
-    """Raise `CodeChanged` if a tool call is about to run, although the model was told that it failed."""
-    if isinstance(parameters, _ToolCall) and groups.is_unreached(
-        context, label("rejected", parameters.ctx.run_step, parameters.ctx.tool_call_id)
-    ):
-        difference = f"a call of tool {parameters.name!r} was rejected in an earlier attempt, but now passes"
-        groups.reject_change(context, difference)
 
 
 def _rejected_calls(run: RunContext[Any]) -> dict[str, str]:

@@ -1,0 +1,288 @@
+"""Give each call of a task function its place, and find its outcome in the history.
+
+Calls on the function's event loop take turns through a `Scheduler`. Calls from synchronous code, from other
+threads and from inside a step follow the same rules, but are handled as they arrive.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import cached_property
+from traceback import walk_stack
+from typing import Any, Final
+
+from tessera.durable import unwinding
+from tessera.durable.errors import ContinueAsNew, Rerun, Suspended
+from tessera.durable.execution import Execution
+from tessera.durable.history import legacy
+from tessera.durable.history.branches import THREAD, Branch, outline
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import Entry, Patched, digest
+from tessera.durable.history.replay import Replay
+from tessera.durable.inputs import InputReader
+from tessera.durable.scheduling.scheduler import Scheduler
+from tessera.durable.waits.kinds import Wait
+from tessera.durable.waits.pending import PendingWaits
+from tessera.worker.children import causes
+from tessera.worker.outcomes import Failed
+
+# Threads cannot be observed. They get this long to make a recorded call, before it counts as replaced.
+THREAD_PATIENCE_SECONDS: Final = 5.0
+THREAD_POLL_SECONDS: Final = 0.02
+
+
+@dataclass
+class Inside:
+    """The calls inside one execution of a step."""
+
+    execution: Execution
+    key: str
+
+    @cached_property
+    def replay(self) -> Replay:
+        """The calls that earlier executions of the step recorded."""
+        return Replay(self.execution.history, self.key)
+
+    @cached_property
+    def branch(self) -> Branch:
+        """The branch that numbers the calls."""
+        return Branch()
+
+
+inside: ContextVar[Inside | None] = ContextVar("tessera_inside_step", default=None)
+
+
+class Dispatcher:
+    """Handles the calls of one run. Create it in the thread in which the task function runs."""
+
+    def __init__(self, execution: Execution, function: Callable[..., Any]) -> None:
+        self.execution, self.waits = execution, PendingWaits(execution)
+        self.schedulers: dict[asyncio.AbstractEventLoop, Scheduler] = {}
+        self.keys = legacy.Keys()
+        self.assumed_patches: set[str] = set()  # decided before the history was open
+        self.unfinished: list[Call] = []  # what an async function was awaiting when its run ended
+        self.reader = InputReader(execution.policy.function or function)
+        self._thread = threading.get_ident()
+        self._threads: dict[str, Branch] = {}
+        self._explicit: dict[tuple[str, ...], Call] = {}
+        self._uses: Counter[Call] = Counter()
+        self._opening = asyncio.Lock()
+
+    @property
+    def is_plain(self) -> bool:
+        """True if the run has ended without anything to record."""
+        execution = self.execution
+        is_used = (
+            execution.is_open or execution.interruption or execution.journal.unsent or self.assumed_patches
+        )
+        return not (is_used or isinstance(execution.result, ContinueAsNew))
+
+    async def preload(self) -> None:
+        """Load the history, if there is one, before the function starts."""
+        entries = await self.execution.journal.read()
+        if self.execution.journal.scope or self.execution.policy.is_dry_run:
+            await self._load(entries)
+
+    async def open(self) -> None:
+        """Create the history at the function's first call, or load the one that a requeue has copied."""
+        execution, history = self.execution, self.execution.history
+        async with self._opening:
+            if execution.is_open:
+                return
+            await self._load(await execution.journal.create())
+            if (
+                execution.journal.is_legacy
+                or history.continuation
+                or (history.entries and self.assumed_patches)
+            ):
+                execution.interruption = Rerun()  # the function should have started differently
+                return
+            for name in self.assumed_patches:
+                history.append(Patched(name, applies=True))
+
+    def patched(self, name: str) -> bool:
+        """Return False if earlier code has got past this point, and record the decision."""
+        execution, history = self.execution, self.execution.history
+        with history.lock:
+            if not execution.is_open:
+                self.assumed_patches.add(name)
+                return True
+            if name not in history.patches:
+                replay = execution.replay
+                history.append(Patched(name, all(each.index < replay.delivered for each in replay.unclaimed)))
+            return history.patches[name]
+
+    def scheduler(self) -> Scheduler | None:
+        """Return the scheduler of the calling code, or None if its calls are handled as they arrive."""
+        loop = asyncio._get_running_loop()
+        if loop is None or inside.get() or threading.get_ident() != self._thread:
+            return None
+        if loop not in self.schedulers:
+            self.schedulers[loop] = Scheduler(self.execution, self.waits, self.open)
+        return self.schedulers[loop]
+
+    def place(self, call: Call, key: str | None, legacy_identity: Callable[[], list[str]]) -> None:
+        """Give a call its place. Do so as the function makes the call, before any `await`."""
+        execution, outer = self.execution, inside.get()
+        execution.check()
+        with execution.history.lock:
+            call.branch = branch = outer.branch if outer else self._branch()
+            call.ordinal, branch.latest = branch.next_call(), call
+            call.after = execution.replay.delivered if execution.is_open else -1
+            call.seen, call.is_cleanup = branch.observe(), branch.is_cleanup
+            if (error := sys.exception()) is not None:
+                call.passing = unwinding.passing_exception()
+                call.is_cleanup |= unwinding.is_cancelling()
+                for known in filter(None, map(execution.errors.get, map(id, causes(error)))):
+                    call.seen |= known[1].bit
+            if call.kind == "sleep" and call.seen & execution.history.setbacks:
+                execution.sleeps.append(call)
+            if execution.journal.is_legacy:
+                is_main = branch is execution.root
+                call.legacy_key = self.keys.of_call(call.kind, legacy_identity(), is_main=is_main)
+            if key is not None:
+                call.explicit = digest(key) if outer else self._numbered(key, call)
+
+    async def outcome(self, call: Call) -> Entry | None:
+        """Return a call's recorded outcome, or None once it has begun and may run."""
+        execution = self.execution
+        execution.check()
+        if scheduler := self.scheduler():
+            return await scheduler.outcome(call)
+        if not execution.is_open:
+            await execution.on_loop(self.open())
+        for pause in self._resolve(call):
+            await asyncio.sleep(pause)
+        if call.end and call.end.blobs:
+            await execution.on_loop(execution.journal.load_output(call.end))
+        return call.end and self.delivered(call, call.end)
+
+    def outcome_blocking(self, call: Call) -> Entry | None:
+        """Return the recorded outcome of a synchronous call, or None once it has begun and may run."""
+        execution = self.execution
+        if not execution.is_open:
+            execution.blocking(self.open())
+        for pause in self._resolve(call):
+            time.sleep(pause)
+        if call.end and call.end.blobs:
+            execution.blocking(execution.journal.load_output(call.end))
+        return call.end and self.delivered(call, call.end)
+
+    def delivered(self, call: Call, entry: Entry) -> Entry:
+        """Note that a call without a scheduler receives its outcome, and return the outcome."""
+        if inside.get() is None:
+            with self.execution.history.lock:
+                self.execution.deliver(call, entry)
+                # A pool's thread continues with unrelated work, and passes the outcome to the function.
+                is_pooled = call.branch.label.startswith(THREAD)
+                (self.execution.root if is_pooled else call.branch).seen |= entry.bit
+        return entry
+
+    async def wait(self, wait: Wait) -> Entry:
+        """Return a wait's outcome, unless the task is suspended first."""
+        self.execution.check()
+        scheduler = self.scheduler()
+        return self.wait_blocking(wait) if scheduler is None else await scheduler.wait(wait)
+
+    def wait_blocking(self, wait: Wait) -> Entry:
+        """Return a wait's outcome, or raise `Suspended`."""
+        execution, waits = self.execution, self.waits
+        if (entry := self.outcome_blocking(wait)) is not None:
+            return entry
+        with execution.history.lock:
+            waits.add(wait)
+        is_due = wait.until_us is not None and wait.until_us <= execution.now_us()
+        while waits.is_stale:
+            execution.blocking(waits.update())
+        if wait.outcome is None and not is_due:
+            waits.suspended = list(waits.all)
+            execution.interrupt(Suspended())
+        entry = wait.record_end(execution.history)
+        waits.remove(wait)
+        return self.delivered(wait, entry)
+
+    async def _load(self, entries: list[Entry]) -> None:
+        execution = self.execution
+        execution.history.load(entries)
+        if execution.journal.is_legacy:
+            await self.waits.family.load_legacy()
+        if execution.history.cancellation is None:
+            await self.waits.family.withdraw_requeued()
+        execution.replay, execution.is_open = Replay(execution.history, "", execution.labels), True
+
+    def _branch(self) -> Branch:
+        if threading.get_ident() != self._thread:  # known by what it works on, because pools reuse threads
+            frames = (frame for frame, _ in walk_stack(sys._getframe()))
+            own = (each for each in frames if not each.f_globals.get("__name__", "").startswith("tessera."))
+            label = THREAD + digest(*map(outline, own))[:12]
+            return self._threads.setdefault(label, Branch(label, label))
+        scheduler = self.scheduler()
+        task = scheduler and asyncio.current_task()
+        return scheduler.branches.of(task) if scheduler and task else self.execution.root
+
+    def _numbered(self, key: str, call: Call) -> str:
+        first = self._explicit.setdefault((call.kind, call.group, key), call)
+        if first is not call and call.inputs.difference(first.inputs.exact, first.inputs.check()):
+            message = (
+                f"two calls of {call.name!r} have the same key but different inputs, so a replay could swap "
+                "their results. Give each its own key, such as one that includes the item's id"
+            )
+            self.execution.interrupt(Failed(message, retry=False))
+        self._uses[first] += 1
+        return digest(key, self._uses[first])
+
+    def _resolve(self, call: Call) -> Iterator[float]:
+        """Match a call, and begin it if it has no outcome. Yield the pauses to make meanwhile."""
+        execution, outer = self.execution, inside.get()
+        execution.check()
+        with execution.history.lock:
+            replay = outer.replay if outer else execution.replay
+            is_known = call.record is not None or replay.match(call)
+        if outer is not None:  # the code inside a step is free to change
+            with execution.history.lock:
+                is_known = is_known or replay.search(call)
+        elif not is_known:
+            yield from self._wait_for_threads(call)
+            self._match_changed(call)
+        if call.end is not None:
+            return
+        if outer is None:
+            if execution.history.cancellation and not call.is_cleanup:
+                raise asyncio.CancelledError
+            if threading.get_ident() == self._thread:
+                execution.postpone_cleanup(call)
+            if execution.postponed:
+                execution.interrupt(Rerun())
+        execution.begin(call, replay)
+
+    def _wait_for_threads(self, call: Call) -> Iterator[float]:
+        """Pause while other threads may be about to make the recorded calls that `call` seems to replace."""
+        replay, waited, left = self.execution.replay, 0.0, -1
+        while waited < THREAD_PATIENCE_SECONDS:
+            with self.execution.history.lock:
+                if not (replaced := replay.replaced_by(call)):
+                    return
+            if not (call.branch.label.startswith(THREAD) or replaced.identity.branch.startswith(THREAD)):
+                return
+            waited = waited + THREAD_POLL_SECONDS if left == len(replay.unclaimed) else 0
+            left = len(replay.unclaimed)
+            yield THREAD_POLL_SECONDS
+
+    def _match_changed(self, call: Call) -> None:
+        execution, replay = self.execution, self.execution.replay
+        cancellation = None if call.is_cleanup else execution.history.cancellation
+        with execution.history.lock:
+            if call.record or replay.search(call):
+                return
+            if execution.policy.on_change == "reuse" and replay.reuse(call):
+                return
+            before = len(execution.history.entries) if cancellation is None else cancellation.index
+            if replaced := replay.replaced_by(call, before):
+                execution.replace(replaced, call)

@@ -1,0 +1,158 @@
+"""Decide what follows a run of a task function, and record what its next run must know."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Any, Final
+
+from msgspec import structs
+
+from tessera.core.errors import TaskFailed, TesseraError
+from tessera.durable.dispatch import Dispatcher
+from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, EndOfHistory, Rerun, Suspended
+from tessera.durable.execution import Execution
+from tessera.durable.history import entries as events
+from tessera.durable.history.entries import CONTINUED, digest
+from tessera.durable.pauses import leaves
+from tessera.durable.stored.exceptions import text_of
+from tessera.durable.waits.kinds import Children, Wait
+from tessera.worker.outcomes import Failed
+
+AGAIN: Final = object()  # in place of a result: run the function again under the same lease
+CLEANED_UP: Final = object()  # in place of the result of a task that cleans up after a cancelled one
+_REPLAY_NOTE: Final = (
+    "This attempt ran no step: it reused recorded results. If one of them causes the error, such as a "
+    "model's invalid answer, every retry fails too. To discard them: tessera retry {} --from-scratch"
+)
+
+
+def note_error(execution: Execution, error: BaseException) -> None:
+    """Keep the exception with which the task function has ended, unless it stands for a result."""
+    if execution.is_over:
+        return
+    if all(isinstance(each, ContinueAsNew) for each in leaves(error)):
+        execution.result = next(leaves(error))
+    elif not isinstance(error, asyncio.CancelledError):
+        execution.error = error
+    elif execution.history.cancellation is None:
+        execution.error = RuntimeError("the task function raised CancelledError")
+
+
+async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
+    """Save what a run has left, and return `(result, exception)`. The result may be a `Suspend`."""
+    execution = calls.execution
+    if calls.is_plain:
+        return execution.result, execution.error
+    if execution.policy.is_dry_run:
+        return None, execution.interruption or _unexpected_error(execution) or EndOfHistory()
+    if calls.assumed_patches or isinstance(execution.result, ContinueAsNew):
+        await calls.open()
+    result, error = await _conclude(calls)
+    with suppress(*(() if error is None else (TesseraError,))):  # the function's own error is more useful
+        await execution.journal.flush()
+    return result, error
+
+
+async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
+    execution, interruption = calls.execution, calls.execution.interruption
+    if type(interruption) is Suspended or (calls.waits.suspended and not interruption):
+        return await calls.waits.suspension(calls.waits.suspended), None
+    if interruption is not None and not isinstance(interruption, Rerun):
+        return None, interruption
+    error = None if execution.error is None or interruption else _as_reported(execution, execution.error)
+    if interruption or (execution.postponed and (error is None or not execution.will_retry(error))):
+        _let_failures_stand(execution)
+        return AGAIN, None
+    if error is not None:
+        return await _fail(calls, error)
+    if execution.history.cancellation:
+        return CLEANED_UP, None
+    if isinstance(execution.result, ContinueAsNew):
+        await _continue(calls, execution.result)
+        return AGAIN, None
+    return execution.result, None
+
+
+def _unexpected_error(execution: Execution) -> BaseException | None:
+    """Return the function's exception, unless it is a recorded failure that a retry would withdraw."""
+    entries = _entries_behind(execution, execution.error) if execution.error is not None else []
+    return None if any(each.bit & execution.history.setbacks for each in entries) else execution.error
+
+
+def _entries_behind(execution: Execution, error: BaseException) -> list[events.Entry]:
+    causes = (cause for each in leaves(error) for cause in (each, each.__cause__))
+    return [known[1] for cause in causes if (known := execution.errors.get(id(cause)))]
+
+
+def _as_reported(execution: Execution, error: BaseException) -> BaseException:
+    """Return the function's exception, or a final `Failed` if a retry would be pointless."""
+    summary, task_id = f"{type(error).__name__}: {text_of(error)}", execution.held.lease.task_id
+    standing = [
+        each for each in _entries_behind(execution, error) if not each.bit & execution.history.setbacks
+    ]
+    is_final = isinstance(error, TaskFailed | ApprovalTimeout)
+    if is_final:
+        summary = "; ".join([*getattr(error, "__notes__", ()), summary])
+    if standing and not (isinstance(error, Failed) and not error.retry):
+        summary += (
+            f". A later step has run in response to this failure, so {standing[0].name!r} is not retried. "
+            f"To start the task again, run `tessera retry {task_id} --from-scratch`"
+        )
+    elif not (is_final or any(map(execution.is_exhausted, leaves(error)))):
+        return error
+    final = Failed(summary, retry=False)
+    final.__cause__ = error
+    return final
+
+
+def _let_failures_stand(execution: Execution) -> None:
+    """Make a replay run the postponed clean-up, and forget what skipping it has caused."""
+    if execution.postponed:
+        history = execution.history
+        since = history.members(history.setbacks >> execution.postponed_at << execution.postponed_at)
+        history.withdraw(sum(each.bit for each in since if not isinstance(each.event, events.Raised)))
+        history.rely_on(execution.postponed)
+
+
+async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseException | None]:
+    execution, history, held = calls.execution, calls.execution.history, calls.execution.held
+    if not execution.is_open:
+        return None, error
+    if isinstance(execution.error, TaskFailed) and (siblings := await _running_children(calls)):
+        return await calls.waits.suspension(siblings, until_all=True), None
+    if history.results and not (execution.has_run_step or history.setbacks or isinstance(error, Failed)):
+        error.add_note(_REPLAY_NOTE.format(held.lease.task_id))
+    history.withdraw(history.setbacks | _outdated_waits(execution))
+    if history.has_progressed and held.lease.failures:
+        await calls.waits.send(reset_failures=True)
+        held.lease = structs.replace(held.lease, failures=0)
+    history.append(events.AttemptFailed())
+    return None, error
+
+
+async def _running_children(calls: Dispatcher) -> list[Wait]:
+    """Return the waits for children that are still at work. Failing now would cancel them."""
+    waits = {each.store_key: each for each in calls.unfinished if isinstance(each, Children) and each.start}
+    groups = (await calls.waits.send(groups=list(waits))).groups if waits else []
+    return [waits[group.group] for group in groups if group.size and group.ended_at is None]
+
+
+def _outdated_waits(execution: Execution) -> int:
+    """Return the entries of the timeouts that are set, and of the sleeps that followed an open failure."""
+    history = execution.history
+    failed = sum(
+        each.bit for each in history.members(history.setbacks) if isinstance(each.event, events.Raised)
+    )
+    timeouts = [each for each in history.inside("") if each.identity.kind == "timer" and each.end is None]
+    sleeps = [each.record for each in execution.sleeps if each.record and each.seen & failed]
+    return sum(record.start.bit for record in (*timeouts, *sleeps) if record.start)
+
+
+async def _continue(calls: Dispatcher, request: ContinueAsNew) -> None:
+    history, journal = calls.execution.history, calls.execution.journal
+    if calls.waits.has_changes:
+        await calls.waits.update()
+    generation = history.generation + 1
+    event = events.Continued(digest(journal.scope, generation), generation)
+    history.append(event, output=request.brief, key=f"{CONTINUED}{generation:012}")

@@ -1,0 +1,195 @@
+"""The stored format of a task's history. An entry is a row of `steps`, whose `detail` is an `Event`."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from typing import Any, Final, Literal
+
+from msgspec import Struct
+
+Kind = Literal["step", "sleep", "timer", "question", "children"]  # a timer is one of asyncio's
+Row = dict[str, Any]  # an item of `record_steps`
+
+# Keys and key prefixes of the rows that are found without reading the whole history.
+SCOPE: Final = "scope"
+FORMAT: Final = "format"
+CLEANING: Final = "cleaning"
+CONTINUED: Final = "continued:"
+RESULT: Final = "result:"
+
+
+def digest(*parts: object) -> str:
+    """Return a 128-bit hash, in hex, of a sequence of strings and numbers."""
+    return hashlib.sha256(ascii(parts).encode()).hexdigest()[:32]
+
+
+class Identity(Struct, omit_defaults=True):
+    """Which call an entry belongs to, and hashes of the call's inputs.
+
+    Attributes:
+        key: The call's id in the history. A step's idempotency key derives from it.
+        branch: The label of the branch that made the call.
+        path: That branch's position among the branches.
+        ordinal: The call's position in its branch.
+        explicit: The key that the program chose, with its occurrence.
+        outer: The key of the step inside which the call was made.
+        group: The key of the step that opened the call's group.
+        exact: A hash of all inputs.
+        check: What `Inputs.difference` needs to judge inputs that have another hash.
+        labels: Names under which a replay can find the call without reaching it.
+    """
+
+    key: str
+    kind: Kind = "step"
+    branch: str = ""
+    path: str = ""
+    ordinal: str = ""
+    explicit: str = ""
+    outer: str = ""
+    group: str = ""
+    exact: str = ""
+    check: Any = None
+    labels: tuple[str, ...] = ()
+
+
+class Event(Struct, tag=str.lower, omit_defaults=True):
+    """Something that happened to a task."""
+
+
+class CallEvent(Event):
+    """Something that happened to one call."""
+
+    call: Identity
+
+
+class Started(CallEvent):
+    """A wait began. For children, the output lists their ids.
+
+    `unseen` has the keys of earlier results that the function had not received when it asked a question.
+    """
+
+    until_us: int | None = None
+    unseen: list[str] = []
+
+
+class Retried(CallEvent):
+    """A step failed, and runs again without the function seeing the error."""
+
+
+class End(CallEvent):
+    """The outcome of a call.
+
+    Attributes:
+        was_cancelled: The function cancelled the call before it ended.
+        changes: How a step changed its inputs, as `[output, types]`, or why that cannot be recorded.
+    """
+
+    was_cancelled: bool = False
+    changes: list[Any] | str | None = None
+
+
+class Returned(End):
+    """A call succeeded. `types` says how to restore a step's result from the output."""
+
+    types: Any = None
+
+
+class Raised(End):
+    """A step raised the exception that the output describes, or at least one child failed.
+
+    `is_final` is True if the step had retries of its own, which replace those of the task.
+    """
+
+    is_final: bool = False
+
+
+class Expired(End):
+    """A timer fired, or a question timed out. `during` is the key of the branch's latest call."""
+
+    during: str = ""
+
+
+class Abandoned(End):
+    """A call was cancelled, `seconds` after its run began."""
+
+    seconds: float = 0
+
+
+class Relied(Event):
+    """An effect is about to start in response to these setbacks, so they can never be withdrawn."""
+
+    keys: list[str]
+
+
+class Withdrawn(Event):
+    """These entries no longer count, so their calls run again."""
+
+    keys: list[str]
+
+
+class AttemptFailed(Event):
+    """The function raised an exception that counts as one of the task's failures."""
+
+
+class Diverged(Event):
+    """`rerun_changed` let the function leave the recorded path."""
+
+
+class Patched(Event):
+    """The result of `context.patched(name)`."""
+
+    name: str
+    applies: bool
+
+
+class Cancelled(Event):
+    """The task was cancelled. The store appends this to the history of the task that cleans up."""
+
+
+class Continued(Event):
+    """The history starts again. The output has the function's new arguments."""
+
+    scope: str
+    generation: int
+
+
+AnyEvent = (
+    Started
+    | Retried
+    | Returned
+    | Raised
+    | Expired
+    | Abandoned
+    | Relied
+    | Withdrawn
+    | AttemptFailed
+    | Diverged
+    | Patched
+    | Cancelled
+    | Continued
+)
+
+
+@dataclass(eq=False, slots=True)
+class Entry:
+    """An event and its data.
+
+    Attributes:
+        blobs: The parts of a large output that has not been downloaded.
+        is_legacy: True if the entry was converted from the first journal format.
+        index: The entry's position in the history.
+    """
+
+    key: str
+    name: str
+    event: Event
+    output: Any = None
+    blobs: tuple[str, ...] = ()
+    is_legacy: bool = False
+    index: int = -1
+
+    @property
+    def bit(self) -> int:
+        """The entry as a member of a bit set. Branches copy and merge such sets at every wake-up."""
+        return 1 << self.index

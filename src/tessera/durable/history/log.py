@@ -1,0 +1,164 @@
+"""`History`: a task's entries in order, and which of them a retry may withdraw.
+
+A *setback* is an outcome that another attempt could improve: an exception, a timeout or a cancelled step. It
+stays open until an effect relies on it. When the function fails, its open setbacks are withdrawn.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from tessera.durable.history import entries as events
+from tessera.durable.history.entries import Entry, Event, Identity
+
+
+@dataclass(eq=False, slots=True)
+class Record:
+    """What the history knows about one call. Without a start or an end, the call has to run again."""
+
+    identity: Identity
+    name: str
+    start: Entry | None = None
+    end: Entry | None = None
+    retries: int = 0
+    missed: Entry | None = None  # a result that the function did not see, because it cancelled the call
+
+    @property
+    def first(self) -> Entry | None:
+        """The call's earliest entry."""
+        return self.start or self.end
+
+    @property
+    def index(self) -> int:
+        """The position of the call's earliest entry, or -1 if it has none."""
+        return -1 if (first := self.first) is None else first.index
+
+
+class History:
+    """The entries of one task. Sets of entries are integers; see `Entry.bit`.
+
+    Attributes:
+        lock: Guards the history and its replays, because steps can run in threads.
+        results: The outcomes of steps and children.
+        setbacks: The open setbacks.
+        generation: How often the task has continued as new.
+        has_progressed: True if a step or a child has succeeded since the last failed attempt.
+        diverged_at: The position at which `rerun_changed` last left the recorded path.
+    """
+
+    def __init__(self, save: Callable[[Entry, dict[str, Any]], None]) -> None:
+        """Create an empty history. `save` gives each new entry its key, and queues it for writing."""
+        self.lock = threading.RLock()
+        self.entries: list[Entry] = []
+        self.records: dict[str, Record] = {}
+        self.results = self.setbacks = self.generation = 0
+        self.has_progressed = False
+        self.diverged_at = -1
+        self.patches: dict[str, bool] = {}
+        self.cancellation: Entry | None = None
+        self.continuation: Entry | None = None
+        self._save = save
+        self._by_key: dict[str, Entry] = {}
+        self._by_outer: defaultdict[str, list[Record]] = defaultdict(list)
+        self._occurrences: Counter[str] = Counter()
+
+    def load(self, entries: Iterable[Entry]) -> None:
+        """Add the entries that earlier runs stored."""
+        for entry in entries:
+            self._apply(entry)
+
+    def append(self, event: Event, name: str = "", output: Any = None, **columns: Any) -> Entry:
+        """Add a new entry. `columns` are further fields for `record_steps`."""
+        entry = Entry("", name or type(event).__name__.lower(), event, output)
+        with self.lock:
+            self._save(entry, columns)
+            self._apply(entry)
+        return entry
+
+    def inside(self, outer: str) -> list[Record]:
+        """Return the calls inside the step with the key `outer`, or the function's own calls for ""."""
+        return self._by_outer.get(outer, [])
+
+    def new_key(self, base: str) -> str:
+        """Return `base` with the lowest unused number, which an interrupted step gets again on a replay."""
+        while True:
+            self._occurrences[base] += 1
+            if (key := f"{base}.{self._occurrences[base]}") not in self.records:
+                return key
+
+    def record_of(self, identity: Identity, name: str) -> Record:
+        """Return a call's record, creating it if necessary."""
+        if (record := self.records.get(identity.key)) is None:
+            record = self.records[identity.key] = Record(identity, name)
+            self._by_outer[identity.outer].append(record)
+        record.identity = identity
+        return record
+
+    def members(self, bits: int) -> Iterator[Entry]:
+        """Yield the entries in a set, newest first."""
+        while bits:
+            yield (entry := self.entries[bits.bit_length() - 1])
+            bits ^= entry.bit
+
+    def bits(self, keys: Iterable[str]) -> int:
+        """Return the set of the entries with these keys."""
+        return sum(self._by_key[key].bit for key in keys if key in self._by_key)
+
+    def rely_on(self, seen: int) -> None:
+        """Make the open setbacks among `seen` permanent."""
+        if bits := seen & self.setbacks:
+            self.append(events.Relied([entry.key for entry in self.members(bits)]))
+
+    def withdraw(self, bits: int) -> None:
+        """Withdraw a set of entries."""
+        if bits:
+            self.append(events.Withdrawn([entry.key for entry in self.members(bits)]))
+
+    def _apply(self, entry: Entry) -> None:
+        entry.index = len(self.entries)
+        self.entries.append(entry)
+        self._by_key[entry.key] = entry
+        match entry.event:
+            case events.End(call):
+                self._apply_end(entry, self.record_of(call, entry.name))
+            case events.Started(call):
+                self.record_of(call, entry.name).start = entry
+            case events.Retried(call):
+                self.record_of(call, entry.name).retries += 1
+            case events.Relied(keys):
+                self.setbacks &= ~self.bits(keys)
+            case events.Withdrawn(keys):
+                for withdrawn in self.members(self.bits(keys)):
+                    self._remove(withdrawn)
+            case events.AttemptFailed():
+                self.has_progressed = False
+            case events.Diverged():
+                self.diverged_at = entry.index
+            case events.Patched(name, applies):
+                self.patches[name] = applies
+            case events.Cancelled():
+                self.cancellation, self.setbacks = entry, 0
+            case events.Continued(_, generation):
+                self.continuation, self.generation, self.has_progressed = entry, generation, True
+
+    def _apply_end(self, entry: Entry, record: Record) -> None:
+        record.missed = record.end if record.end and isinstance(record.end.event, events.Returned) else None
+        record.end, record.retries = entry, 0
+        is_success = isinstance(entry.event, events.Returned)
+        if not is_success:
+            self.setbacks |= entry.bit
+        if record.identity.kind in ("step", "children") and not record.identity.outer:
+            self.results |= entry.bit
+            self.has_progressed |= is_success
+
+    def _remove(self, entry: Entry) -> None:
+        self.setbacks &= ~entry.bit
+        if isinstance(entry.event, events.CallEvent):
+            record = self.records[entry.event.call.key]
+            record.end, record.missed = record.missed, None
+            if record.identity.kind != "children":  # which still exist, and can be requeued
+                record.start = None

@@ -1,0 +1,192 @@
+"""Match the calls of this run with those that earlier runs recorded, and detect changed code.
+
+A call normally takes the record at its place. Otherwise it is held until the replay can get no further, and
+then takes a record with the same name and inputs. If there is none, the call is new, unless it has replaced a
+recorded call.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict, deque
+from collections.abc import Callable, Container, Iterable
+from typing import Literal
+
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import Diverged
+from tessera.durable.history.log import History, Record
+
+OnChange = Literal["fail", "rerun", "reuse"]
+Excuse = Callable[[Record], bool]  # True if the record's branch is delayed, and may still make the call
+
+
+class Replay:
+    """The recorded calls of the task function, or of one step. Hold `History.lock` to use it.
+
+    Attributes:
+        unclaimed: The steps and waits with entries that this run has not reached, oldest first.
+        delivered: The position of the entry that the function received last.
+    """
+
+    def __init__(self, history: History, outer: str = "", live_labels: Container[str] = ()) -> None:
+        self._history, self._outer, self._live_labels = history, outer, live_labels
+        records = sorted(history.inside(outer), key=lambda record: record.index)
+        self._missing = deque(record for record in records if record.first)
+        self.unclaimed = {record: None for record in self._missing if record.identity.kind != "timer"}
+        self.delivered = -1
+        self._claimed: set[Record] = set()
+        self._reused: dict[tuple[str, str], Record] = {}
+        self._index: defaultdict[tuple[str, ...], dict[Record, None]] = defaultdict(dict)
+        for record in (*self._missing, *(record for record in records if not record.first)):
+            for key in _index_keys(record):
+                self._index[key][record] = None
+
+    def first_missing(self) -> float:
+        """Return the position of the first entry whose call this run has not made, or infinity."""
+        while self._missing and self._missing[0] in self._claimed:
+            self._missing.popleft()
+        return self._missing[0].index if self._missing else math.inf
+
+    def skip_to(self, index: float) -> None:
+        """Stop expecting the calls that were recorded before a position. They can still be matched."""
+        while self.first_missing() < index:
+            self._missing.popleft()
+
+    def match(self, call: Call) -> bool:
+        """Give a call the record that has its key, or its place and inputs. Return False if there is none."""
+        legacy = self._history.records.get(call.legacy_key)
+        if legacy and not legacy.identity.exact and self._claim_first(call, [legacy]):
+            return True
+        if not self._index:
+            return False
+        if self._claim_first(call, self._find("key", call.kind, call.group, call.explicit)):
+            return True
+        placed = self._at_place(call)
+        if self._claim_first(call, (each for each in placed if each.identity.exact == call.inputs.exact)):
+            return True
+        if self._named(call, call.inputs.exact):  # a better match, so the order has changed
+            return False
+        return self._claim_first(call, (each for each in placed if self._fits(call, each)))
+
+    def search(self, call: Call, is_excused: Excuse = lambda record: False) -> bool:
+        """Give a call a record from another place that has the same name and inputs."""
+        for records in (self._named(call, call.inputs.exact), self._named(call)):
+            found = (each for each in records if call.difference(each) is None and not is_excused(each))
+            if self._claim_first(call, found):
+                return True
+        return False
+
+    def reuse(self, call: Call) -> bool:
+        """Give a call the record that has its name and place, although the inputs differ."""
+        if (call.name, call.inputs.exact) in self._reused:
+            return False
+        # The first format recorded no branches, and no ids of children.
+        is_plain = call.branch.parent is None and call.kind != "children"
+        legacy = [
+            each for each in self._named(call, "") if is_plain and each.identity.ordinal == call.ordinal
+        ]
+        if not self._claim_first(call, self._at_place(call) or legacy):
+            return False
+        assert call.record is not None
+        self._reused[call.name, call.identity.exact] = call.record
+        return True
+
+    def replaced_by(
+        self, call: Call, before: float = math.inf, is_excused: Excuse = lambda record: False
+    ) -> Record | None:
+        """Return a recorded call that an unmatched call seems to have replaced, or None if it is new."""
+        if taken := self._reused.get((call.name, call.inputs.exact)):  # another call has this one's result
+            return taken
+        found = None
+        for record in self.unclaimed:
+            if record.index >= before:
+                break
+            if self._conflicts(call, record) and not is_excused(record):
+                if record.name == call.name:
+                    return record
+                found = found or record
+        return found
+
+    def diverge(self, replaced: Record) -> None:
+        """Accept that a recorded call was replaced, also on later replays."""
+        if replaced.index > self._history.diverged_at:
+            self._history.append(Diverged())
+
+    def begin(self, call: Call) -> Record:
+        """Return the record for a call that is about to run, creating it if the call is new."""
+        history, record = self._history, call.record
+        if record is None or record.start is None:
+            key = call.legacy_key if record is None else record.identity.key
+            if record is None and (not key or key in history.records):
+                key = history.new_key(call.base_key(self._outer))
+            record = call.record = history.record_of(call.identify(key, self._outer), call.name)
+        return record
+
+    def is_unreached(self, label: str) -> bool:
+        """Return True if a call with `label` has an entry, and this run has not made it."""
+        return any(each.first for each in self._find("label", label))
+
+    def _conflicts(self, call: Call, record: Record) -> bool:
+        first, is_ahead = record.first, record.index > call.after
+        if first is None or first.bit & self._history.setbacks:
+            return False
+        is_namesake = record.name == call.name and call.kind != "sleep"
+        if first.is_legacy:  # without an ordinal, it may have been made inside a step
+            return is_ahead and (is_namesake or bool(record.identity.ordinal))
+        return is_ahead or (is_namesake and record.index > self._history.diverged_at)
+
+    def _fits(self, call: Call, record: Record) -> bool:
+        if record.first is None:  # only its idempotency key is at stake
+            return record.identity.key.startswith(call.base_key(self._outer))
+        return call.difference(record) is None
+
+    def _at_place(self, call: Call) -> list[Record]:
+        place = call.kind, call.name, call.group, call.ordinal
+        by_path = self._find("path", call.branch.path, *place)
+        renamed = (each for each in by_path if each.identity.branch not in self._live_labels)
+        return [*self._find("branch", call.branch.label, *place), *renamed]
+
+    def _named(self, call: Call, *exact: str) -> Iterable[Record]:
+        return self._find("name", call.kind, call.name, call.group, *exact)
+
+    def _find(self, *key: str) -> Iterable[Record]:
+        return self._index.get(key, ())
+
+    def _claim_first(self, call: Call, records: Iterable[Record]) -> bool:
+        """Give a call the first record that it adopts. Outdated records before that one are discarded."""
+        tried = []
+        for record in records:
+            is_foreign = call.explicit and record.identity.explicit not in ("", call.explicit)
+            if record not in self._claimed and not is_foreign:
+                tried.append(record)
+                if call.adopt(record, self._history):
+                    break
+        for record in tried:
+            self._claimed.add(record)
+            self.unclaimed.pop(record, None)
+            for key in _index_keys(record):
+                self._index[key].pop(record, None)
+        return call.record is not None
+
+
+def describe_change(call: Call, replaced: Record) -> str:
+    """Describe how a call differs from the recorded one that it has replaced."""
+    if replaced.name != call.name:
+        change = f"it was {replaced.name!r} and is now {call.name!r}"
+    elif (difference := call.difference(replaced)) is None:
+        change = f"{call.name!r} now has another key or place"
+    else:
+        change = f"{call.name!r} now has a different function or different arguments ({difference})"
+    where = f"step {call.ordinal}" + (" of a concurrent branch" if call.branch.label else "")
+    return f"{where} has changed since an earlier attempt: {change}"
+
+
+def _index_keys(record: Record) -> list[tuple[str, ...]]:
+    call = record.identity
+    name = call.kind, record.name, call.group
+    keys = [("name", *name), ("name", *name, call.exact), *(("label", label) for label in call.labels)]
+    if call.exact:
+        keys += [("branch", call.branch, *name, call.ordinal), ("path", call.path, *name, call.ordinal)]
+    if call.explicit:
+        keys.append(("key", call.kind, call.group, call.explicit))
+    return keys

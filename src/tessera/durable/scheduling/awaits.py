@@ -1,0 +1,69 @@
+"""Find out what a suspended asyncio task is waiting for.
+
+A branch that waits for another branch cannot continue by itself. One that waits for a socket or a thread can,
+so its task must not be suspended yet. Unknown awaits count as external, which at worst keeps a lease longer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import re
+from collections.abc import Container, Iterator
+from enum import Enum, auto
+from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
+from typing import Any, Final
+
+_PRIMITIVES: Final = ("asyncio.locks", "asyncio.queues")
+# Code that awaits plain futures only to coordinate asyncio tasks.
+_COORDINATION: Final = re.compile(
+    r"asyncio\.(tasks:(?!sleep)|taskgroups)|anyio\.|langgraph\.|pydantic_(ai|graph)\.|agents\."
+)
+# Code that waits for I/O through a synchronization primitive, or within one of those packages.
+_IO: Final = re.compile(r"anyio\..*:.*(Socket|thread|wait_(read|writ)able)|psycopg|httpcore")
+_ATTRIBUTES: Final[dict[type, tuple[str, str]]] = {
+    CoroutineType: ("cr_frame", "cr_await"),
+    GeneratorType: ("gi_frame", "gi_yieldfrom"),
+    AsyncGeneratorType: ("ag_frame", "ag_await"),
+}
+
+
+class Awaited(Enum):
+    """What can wake an asyncio task."""
+
+    BRANCH = auto()  # the function's own branches, steps and waits
+    LOCK = auto()  # a lock or semaphore that another branch holds
+    EXTERNAL = auto()
+
+
+def awaited_by(task: asyncio.Task[Any], branches: Container[object]) -> Awaited:
+    """Classify what `task` waits for. `branches` has the asyncio tasks of the same task function."""
+    future = getattr(task, "_fut_waiter", None)
+    if isinstance(future, asyncio.Task):
+        return Awaited.BRANCH if future in branches else Awaited.EXTERNAL
+    if hasattr(future, "_children"):  # `asyncio.gather`
+        return Awaited.BRANCH
+    frames, primitive = list(_frames(task.get_coro())), None
+    while frames and frames[-1].f_globals.get("__name__") in _PRIMITIVES:
+        primitive = frames.pop().f_locals.get("self")
+    name = f"{frames[-1].f_globals.get('__name__')}:{frames[-1].f_code.co_qualname}" if frames else ""
+    if _IO.match(name):
+        return Awaited.EXTERNAL
+    if primitive is None:
+        return Awaited.BRANCH if _COORDINATION.match(name) else Awaited.EXTERNAL
+    if frames and any(value is primitive for value in list(frames[-1].f_globals.values())):
+        return Awaited.EXTERNAL  # other tasks share it
+    return Awaited.LOCK if isinstance(primitive, asyncio.Lock | asyncio.Semaphore) else Awaited.BRANCH
+
+
+def _frames(awaitable: object) -> Iterator[FrameType]:
+    """Yield the frames of a chain of awaits, outermost first."""
+    while awaitable is not None:
+        if (names := _ATTRIBUTES.get(type(awaitable))) is None:  # a wrapper, as in `async for`
+            awaitable = next(
+                (each for each in gc.get_referents(awaitable) if type(each) in _ATTRIBUTES), None
+            )
+            continue
+        frame, awaitable = (getattr(awaitable, name) for name in names)
+        if frame is not None:
+            yield frame

@@ -1,0 +1,143 @@
+"""Deliver the recorded entries in their order, and hold back new calls until all have been delivered."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from tessera.durable.execution import Execution
+from tessera.durable.history import entries as events
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import Entry
+from tessera.durable.scheduling.live import Live
+from tessera.durable.scheduling.tasks import Task
+from tessera.durable.scheduling.timers import Timer
+from tessera.durable.scheduling.turns import Turns
+
+RECHECK_SECONDS: Final = 0.25
+
+
+class Playback:
+    """The part of a run that earlier runs have already been through."""
+
+    def __init__(self, execution: Execution, turns: Turns, live: Live, cancel: Callable[[], None]) -> None:
+        """Prepare a replay. `cancel` delivers the task's cancellation, if the history has one."""
+        self._execution, self._turns, self._live, self._cancel = execution, turns, live, cancel
+        self._replay = execution.replay
+        self._held: dict[Call, bool] = {}  # calls without an outcome; True once a record was searched for
+        self._recorded: list[tuple[int, Entry, Call | None]] = []  # a heap
+        if cancellation := execution.history.cancellation:
+            self._recorded.append((cancellation.index, cancellation, None))
+
+    def is_next(self, call: Call) -> bool:
+        """Return True if nothing in the history comes before a call's outcome, or before its start."""
+        if self._recorded or self._held:
+            return False
+        if call.end is None:
+            return not self._replay.unclaimed and self._replay.first_missing() == math.inf
+        return call.end.index < self._replay.first_missing() and not call.end.blobs
+
+    def add(self, call: Call) -> None:
+        """Queue a call for its recorded outcome, or for its start."""
+        if (end := call.end) is not None:
+            heapq.heappush(self._recorded, (end.index, end, call))
+        else:
+            self._held[call] = False
+
+    def advance(self) -> bool:
+        """Take the next step of the replay. Return False if there is none left."""
+        recorded, turns = self._recorded, self._turns
+        while recorded and (call := recorded[0][2]) and not turns.is_awaited(call):
+            heapq.heappop(recorded)
+        if not (recorded or self._held or turns.timers):
+            return False
+        limit = recorded[0][0] if recorded else math.inf
+        is_stalled = self._replay.first_missing() < limit or (self._held and not recorded)
+        if is_stalled and self._resolve_stall(limit):
+            return True
+        if recorded:
+            self._deliver()
+            return True
+        held, self._held = self._held, {}
+        for call in held:
+            turns.resume(call, None)
+        return bool(held)
+
+    def _deliver(self) -> None:
+        _, entry, call = self._recorded[0]
+        if entry.blobs:
+            self._turns.request("load", partial(self._execution.journal.load_output, entry))
+            return
+        heapq.heappop(self._recorded)
+        if call is None:
+            self._replay.delivered = entry.index
+            self._cancel()
+        elif isinstance(call, Timer) and not self._guards_same_call(call, entry):
+            call.record = None
+            self._live.arm(call)
+        else:
+            self._turns.resume(call, entry)
+        self._turns.wake()
+
+    def _guards_same_call(self, timer: Timer, entry: Entry) -> bool:
+        """Return False if a timeout would hit another call than it did, because calls have changed places."""
+        assert isinstance(entry.event, events.Expired)
+        guarded, latest = self._execution.history.records.get(entry.event.during), timer.branch.latest
+        if latest is not None and latest in self._held and guarded in self._replay.unclaimed:
+            self._claim([latest], self._replay.search)
+        return guarded is None or guarded.first is None or (latest is not None and latest.record is guarded)
+
+    def _resolve_stall(self, limit: float) -> bool:
+        """Handle the recorded calls before `limit` that the function has not made.
+
+        Return True if they may still be made, and False to continue without them.
+        """
+        replay, turns = self._replay, self._turns
+        self._held = {
+            call: was_searched for call, was_searched in self._held.items() if turns.is_awaited(call)
+        }
+        if self._search(is_final=False):
+            return True
+        delayed = turns.branches.delayed(self._waiting())
+        is_idle = not (self._recorded or turns.blocked)  # so waiting holds up nothing
+        if replay.first_missing() < limit and (
+            is_idle or self._execution.running or turns.branches.are_active(delayed)
+        ):
+            self._live.advance_unrecorded()
+            turns.wake_in(RECHECK_SECONDS)
+            return not is_idle
+        if limit == math.inf and self._search(is_final=True):
+            return True
+        if self._execution.policy.on_change == "reuse" and self._claim(list(self._held), replay.reuse):
+            return True
+        is_excused = turns.branches.excuse(delayed)
+        for call in (call for call in self._held if call.record is None):
+            if replaced := replay.replaced_by(call, limit, is_excused):
+                self._execution.replace(replaced, call)
+        replay.skip_to(limit)
+        return False
+
+    def _search(self, *, is_final: bool) -> bool:
+        calls = [call for call, was_searched in self._held.items() if is_final or not was_searched]
+        if not (calls := [call for call in calls if call.record is None]):
+            return False
+        self._held |= dict.fromkeys(calls, True)
+        is_excused = self._turns.branches.excuse(self._turns.branches.delayed(self._waiting()))
+        return self._claim(calls, partial(self._replay.search, is_excused=is_excused))
+
+    def _claim(self, calls: list[Call], find: Callable[[Call], bool]) -> bool:
+        claimed = [call for call in calls if call.record is None and find(call)]
+        for call in claimed:
+            del self._held[call]
+            self.add(call)
+            self._turns.wake()
+        return bool(claimed)
+
+    def _waiting(self) -> set[Task]:
+        """Return the tasks that only an entry can wake."""
+        timers = self._turns.timers.items()
+        sleeping = {task for timer, task in timers if timer.is_sleep and (timer.end or timer.start)}
+        return sleeping | {task for _, task in self._turns.blocked.values()}

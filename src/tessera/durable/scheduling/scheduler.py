@@ -1,0 +1,319 @@
+"""`Scheduler`: decides what happens next on a task function's event loop, and when its run ends."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Coroutine
+from contextvars import Context
+from functools import partial
+from typing import Any, Final
+
+from tessera.core.limits import DELAY_SECONDS_MAX, SECOND_US
+from tessera.durable.errors import Rerun, Suspended
+from tessera.durable.execution import Execution
+from tessera.durable.history import entries as events
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import Entry
+from tessera.durable.scheduling import loop_hooks
+from tessera.durable.scheduling.live import Live
+from tessera.durable.scheduling.playback import RECHECK_SECONDS, Playback
+from tessera.durable.scheduling.tasks import Task
+from tessera.durable.scheduling.timers import RECORDED_TICKS_MAX, Timer
+from tessera.durable.scheduling.turns import Turns
+from tessera.durable.waits.kinds import Wait
+from tessera.durable.waits.pending import PendingWaits
+
+LINGER_SECONDS: Final = 2.0  # a shorter `asyncio.sleep` is not worth a suspension
+# A running step may be waiting for a clean-up that was postponed, such as the release of a lock.
+POSTPONE_SECONDS_MAX: Final = 600.0
+_FOREVER_SECONDS: Final = 1_000 * DELAY_SECONDS_MAX
+
+
+class Scheduler:
+    """Schedules one run on one event loop: the worker's, or one that a synchronous function has started.
+
+    Attributes:
+        ended: Resolves when the run of an async function can be unwound.
+    """
+
+    def __init__(
+        self,
+        execution: Execution,
+        waits: PendingWaits,
+        open_history: Callable[[], Coroutine[Any, Any, None]],
+        main: Task | None = None,
+    ) -> None:
+        """Start observing the running loop. `main` is the task of an async task function."""
+        self._execution, self._waits, self._open_history, self.main = execution, waits, open_history, main
+        self._turns = turns = Turns(execution, self._advance)
+        self._live = Live(execution, waits, turns)
+        self._playback: Playback | None = None
+        self._early: deque[Timer] = deque(maxlen=RECORDED_TICKS_MAX)  # fired before the history was open
+        self._is_winding_down = False  # only clean-up may start
+        self._postponed_since: float | None = None
+        self.branches, self.scheduled, self.wake = turns.branches, turns.scheduled, turns.wake
+        self.ended: asyncio.Future[None] = turns.loop.create_future()
+        if main is not None:
+            self.branches.add(main, execution.root)
+        else:  # default names are numbered in order of creation
+            for task in sorted(asyncio.all_tasks(), key=lambda task: (len(task.get_name()), task.get_name())):
+                self.branches.of(task)
+        self._stop_observing = loop_hooks.observe(turns.loop, execution, self)
+        if execution.is_open:
+            self._start_playback()
+
+    async def outcome(self, call: Call) -> Entry | None:
+        """Wait for a call's turn. Return its recorded outcome, or None once it has begun and may run."""
+        execution, playback, branch = self._execution, self._playback, self.branches.running()
+        call.seen |= 0 if branch is None else branch.observe()
+        if playback is not None and call.record is None:
+            with execution.history.lock:
+                execution.replay.match(call)
+        if playback is not None and playback.is_next(call) and (call.end is None or self._is_sequential):
+            entry = call.end and self._deliver_now(call, call.end)
+        else:
+            if playback is not None:
+                playback.add(call)
+            entry = await self._replayed(call)
+        if entry is None:
+            if self._is_unwanted(call):
+                raise asyncio.CancelledError
+            execution.postpone_cleanup(call)
+            if self._is_halted:
+                await self._turns.block(call)
+            execution.begin(call, execution.replay)
+        return entry
+
+    async def deliver(self, call: Call, entry: Entry) -> None:
+        """Wait until a step's new outcome is durable, and its turn has come."""
+        if not self._is_sequential:
+            self._live.inbox.append((call, entry))
+            await self._turns.block(call)
+            return
+        with loop_hooks.paused():
+            await self._execution.on_loop(self._execution.journal.flush())
+        self._deliver_now(call, entry)
+
+    async def wait(self, wait: Wait) -> Entry:
+        """Return a wait's outcome, unless the task is suspended first."""
+        try:
+            if (entry := await self.outcome(wait)) is None:
+                self._waits.add(wait)
+                self._live.arm(wait)
+                entry = await self._turns.block(wait)
+        finally:
+            wait.seen |= (self.branches.running() or wait.branch).seen
+            self._live.disarm(wait)
+            self._waits.remove(wait)
+        assert entry is not None
+        return entry
+
+    def expire_timeout_of(self, call: Call) -> None:
+        """Fire the first timeout around a call, if any. The history lacks what cancelled that call."""
+        around = list(call.branch.lineage())
+        timers = [each for each in self._turns.timers if each.branch in around and not each.is_sleep]
+        if timer := min(timers, key=Timer.when, default=None):
+            self._live.disarm(timer)
+            self._turns.resume(timer, None)
+
+    def timer(self, when: float, callback: partial[Any], context: Context) -> Timer | None:
+        """Take over a timer that a branch sets."""
+        turns, task = self._turns, asyncio.current_task(self._turns.loop)
+        if task is None or not (seconds := when - turns.loop.time()) < _FOREVER_SECONDS:
+            return None
+        turns.timers[timer := Timer(self.branches.of(task), when, callback, context, self._forget)] = task
+        timer.until_us = self._execution.now_us() + round(max(0.0, seconds) * SECOND_US)
+        self._set(timer)
+        return timer
+
+    def offloaded(self, job: asyncio.Future[Any]) -> None:
+        """Note that the running branch has started a job in an executor."""
+        if (task := asyncio.current_task(self._turns.loop)) is not None:
+            self.branches.jobs[job] = task
+            job.add_done_callback(self.branches.jobs.pop)
+
+    def close(self) -> list[Task]:
+        """Give the timers back to the loop, and cancel what still waits. Return the tasks to await."""
+        turns = self._turns
+        turns.close()
+        self._stop_observing()
+        if turns.loop.is_closed():
+            return []
+        for timer in turns.timers:
+            self._live.disarm(timer)
+            timer.release()
+        for future, _ in turns.blocked.values():
+            future.cancel()
+        return [*turns.requests.values()]
+
+    @property
+    def is_reacting(self) -> bool:
+        """True while the function reacts to an entry, as opposed to something that is not recorded."""
+        return bool(self._turns.cause)
+
+    @property
+    def blocked(self) -> list[Call]:
+        """The calls that the function is awaiting."""
+        return list(self._turns.blocked)
+
+    @property
+    def _is_sequential(self) -> bool:
+        """True if nothing can happen beside the running branch, so that there is no order to keep."""
+        is_alone = len(self.branches.by_task) == 1 and self.main in self.branches.by_task
+        return is_alone and not (self._turns.timers or self._live.inbox)
+
+    @property
+    def _is_halted(self) -> bool:
+        execution = self._execution
+        return bool(execution.interruption or execution.postponed) or execution.error is not None
+
+    def _is_unwanted(self, call: Call) -> bool:
+        return self._is_winding_down and not call.is_cleanup and call.end is None
+
+    def _deliver_now(self, call: Call, entry: Entry) -> Entry:
+        self._execution.deliver(call, entry)
+        self._execution.root.seen |= entry.bit
+        return entry
+
+    async def _replayed(self, call: Call) -> Entry | None:
+        try:
+            return await self._turns.block(call)
+        except asyncio.CancelledError as cancellation:
+            # A cancelled step can take time to stop, or can even return a result.
+            if not (call.end and isinstance(end := call.end.event, events.End) and end.was_cancelled):
+                raise
+            call.cancellation = cancellation
+        return await self._turns.block(call)
+
+    def _set(self, timer: Timer) -> None:
+        if self._playback is not None and self._execution.replay.match(timer) and timer.end:
+            self._live.disarm(timer)
+            self._playback.add(timer)
+            self.wake()
+        else:
+            self._live.arm(timer)
+
+    def _forget(self, timer: Timer) -> None:
+        self._turns.timers.pop(timer, None)
+        self._live.disarm(timer)
+
+    def _start_playback(self) -> Playback:
+        execution, is_new = self._execution, not self._execution.history.entries
+        self._playback = Playback(execution, self._turns, self._live, self._cancel)
+        for timer in self._early:
+            if not execution.replay.match(timer) and is_new:
+                execution.replay.begin(timer)
+                execution.history.rely_on(timer.record_end(execution.history).bit)
+        for timer in () if is_new else self._turns.timers:
+            self._set(timer)
+        for call in self._turns.blocked:
+            execution.replay.match(call)
+            self._playback.add(call)
+        return self._playback
+
+    def _cancel(self) -> None:
+        self._is_winding_down = True
+        if self.main is not None:
+            self.main.cancel()
+
+    def _advance(self) -> None:
+        execution = self._execution
+        try:
+            with execution.history.lock:
+                if self._take_turn():
+                    self._end()
+        except Exception as error:  # a callback has no caller to raise it to
+            is_repeated, execution.interruption = execution.interruption, execution.interruption or error
+            (self._end if is_repeated else self.wake)()
+
+    def _take_turn(self) -> bool:
+        """Do the next thing that the resting function needs. Return True if the run should end."""
+        execution, turns = self._execution, self._turns
+        has_returned = self.main is not None and self.main.done()
+        if execution.interruption is not None:  # the running steps are paid for
+            self._live.inbox.clear()
+            self._live.advance_unrecorded()
+            return not execution.running
+        if not execution.is_open:
+            if turns.blocked and not has_returned:
+                turns.request("open", self._open_history)
+            else:
+                self._early += self._live.advance_unrecorded()
+            return has_returned
+        playback = self._playback or self._start_playback()
+        if self._is_halted:
+            return not self._live.advance(may_poll=False) and self._has_drained(has_returned)
+        self._is_winding_down |= has_returned
+        if self._is_winding_down and self._cancel_unwanted():
+            return False
+        if playback.advance():
+            return False
+        # A failure may be on its way out of the function, and the retry will need the abandoned children.
+        may_poll = not (self._waits.has_abandoned and self._is_unwinding())
+        is_busy = self._live.advance(may_poll=may_poll)
+        if not (is_busy or execution.running or self._is_active(has_returned)):
+            return has_returned or bool(turns.blocked)
+        if may_poll and (execution.running or not is_busy):
+            self._live.poll()
+        return False
+
+    def _cancel_unwanted(self) -> bool:
+        futures = [future for call, (future, _) in self._turns.blocked.items() if self._is_unwanted(call)]
+        return bool([future for future in futures if future.cancel()])
+
+    def _is_unwinding(self) -> bool:
+        running = list(self._execution.running.items())
+        stopping = (task and task.cancelling() and not call.is_cleanup for call, task in running)
+        return bool(self._live.inbox) or any(stopping)
+
+    def _has_drained(self, has_returned: bool) -> bool:
+        """Return True once a run that starts nothing more has nothing left to finish."""
+        if self._execution.postponed:
+            now = self._turns.loop.time()
+            self._postponed_since = self._postponed_since or now
+            self._turns.wake_in(RECHECK_SECONDS)
+            if now - self._postponed_since > POSTPONE_SECONDS_MAX:
+                return True
+        return not self._execution.running and (has_returned or not self._has_active_branch(False))
+
+    def _is_active(self, has_returned: bool) -> bool:
+        """Return True if the function can continue although none of its waits ends."""
+        return not (has_returned or self._turns.blocked) or self._has_active_branch(has_returned)
+
+    def _has_active_branch(self, only_cleanup: bool) -> bool:
+        turns = self._turns
+        waiting = {task for _, task in turns.blocked.values()}
+        if only_cleanup:
+            branches = self.branches.by_task.items()
+            waiting |= {task for task, branch in branches if not (task.cancelling() or branch.is_cleanup)}
+        soon_us = self._execution.now_us() + LINGER_SECONDS * SECOND_US
+        for timer, task in turns.timers.items():
+            if timer.is_sleep and task not in waiting:
+                if (timer.until_us or 0) <= soon_us and not timer.slack_seconds:
+                    return True
+                waiting.add(task)
+        if is_active := self.branches.are_active(self.branches.delayed(waiting)):
+            turns.wake_in(RECHECK_SECONDS)
+        return is_active
+
+    def _end(self) -> None:
+        execution, turns = self._execution, self._turns
+        if turns.blocked and execution.is_open and not self._is_halted:
+            for timer in turns.timers:
+                if timer.start is None:  # it keeps its deadline
+                    execution.replay.begin(timer)
+                    timer.record_start(execution)
+                rested_us = execution.now_us() + round(timer.slack_seconds * SECOND_US)
+                timer.until_us = max(timer.until_us or 0, rested_us)
+            self._waits.suspended = [*self._waits.all, *turns.timers]
+        if self.main is not None:
+            turns.close()
+            if not self.ended.done():
+                self.ended.set_result(None)
+        elif turns.blocked:  # only an exception can leave a synchronous function
+            execution.interruption = execution.interruption or (
+                Rerun() if execution.postponed else Suspended()
+            )
+            for call in filter(turns.is_awaited, turns.blocked):
+                turns.blocked[call][0].set_exception(execution.interruption)

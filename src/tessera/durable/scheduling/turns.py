@@ -1,0 +1,125 @@
+"""Deliver entries to a task function one at a time, each once it has finished reacting to the last."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any, Final
+
+from tessera.durable.execution import Execution
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import Entry
+from tessera.durable.scheduling.loop_hooks import unobserved
+from tessera.durable.scheduling.tasks import Branches, Task
+from tessera.durable.scheduling.timers import Timer
+
+# Code that spins on `asyncio.sleep(0)` never comes to rest. It gets the next entry after this many rounds.
+SPINS_MAX: Final = 2_000
+
+
+class Turns:
+    """Calls `advance` whenever the task function has come to rest: the loop has no callback of it left.
+
+    Attributes:
+        blocked: The calls that branches are awaiting, with the futures and tasks that await them.
+        cause: The set of entries behind whatever happens in this turn.
+        timers: The timers that are set, with the tasks that set them.
+    """
+
+    def __init__(self, execution: Execution, advance: Callable[[], None]) -> None:
+        self.loop, self.context = asyncio.get_running_loop(), unobserved()
+        self.branches = Branches(execution, self.wake)
+        self.blocked: dict[Call, tuple[asyncio.Future[Entry | None], Task]] = {}
+        self.timers: dict[Timer, Task] = {}
+        self.requests: dict[str, Task] = {}
+        self.is_closed = False
+        self._execution, self._advance = execution, advance
+        self._is_moving = self._is_checking = False
+        self.cause = 0
+        self._reminder: asyncio.TimerHandle | None = None
+
+    def scheduled(self, owner: object, *, by_lock: bool) -> None:
+        """Note a callback of the function. A branch that it wakes is influenced by whatever led to it."""
+        if isinstance(owner, asyncio.Task):
+            branch, waker = self.branches.of(owner), self.branches.running()
+            if not by_lock:  # a lock passes on no data
+                branch.seen |= self.cause if waker is None else waker.seen
+        if self._is_checking:
+            self._is_moving = True
+        elif self.blocked or self.timers or self._execution.is_open:
+            self.wake()
+
+    def wake(self) -> None:
+        """Call `advance` as soon as the function is at rest."""
+        if not (self._is_checking or self.is_closed):
+            self._is_checking, self._is_moving = True, False
+            self.loop.call_soon(self._check, 0, context=self.context)
+
+    def wake_in(self, seconds: float) -> None:
+        """Call `advance` after a delay, replacing an earlier such request."""
+        if self._reminder is not None:
+            self._reminder.cancel()
+        self._reminder = self.loop.call_later(seconds, self.wake, context=self.context)
+
+    async def block(self, call: Call) -> Entry | None:
+        """Wait until `resume` is called for `call`."""
+        task, future = asyncio.current_task(), self.loop.create_future()
+        assert task is not None
+        if self.is_closed:
+            raise asyncio.CancelledError
+        self.blocked[call] = future, task
+        self.wake()
+        try:
+            return await future
+        finally:
+            del self.blocked[call]
+
+    def is_awaited(self, call: Call) -> bool:
+        """Return True unless the call was cancelled or resumed."""
+        return call in self.timers or (call in self.blocked and not self.blocked[call][0].done())
+
+    def resume(self, call: Call, entry: Entry | None) -> None:
+        """Give a call its outcome. Without an entry, let a call start, or fire a timer unrecorded."""
+        if not self.is_awaited(call):
+            return
+        branch = call.branch if isinstance(call, Timer) else self.branches.of(self.blocked[call][1])
+        if entry is not None:
+            self._execution.deliver(call, entry)
+            branch.seen |= entry.bit
+            self.cause = branch.seen
+        if isinstance(call, Timer):
+            del self.timers[call]
+            call.fire()
+        else:
+            self.blocked[call][0].set_result(entry)
+
+    def request(self, name: str, send: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Run a store request in the background, unless one with this name is in progress."""
+
+        async def run() -> None:
+            try:
+                with suppress(Exception):  # it has become the run's interruption
+                    await self._execution.on_loop(send())
+            finally:
+                del self.requests[name]
+                self.wake()
+
+        if name not in self.requests:
+            self.requests[name] = self.loop.create_task(run(), context=self.context.copy())
+
+    def close(self) -> None:
+        """Stop taking turns."""
+        self.is_closed = True
+        if self._reminder is not None:
+            self._reminder.cancel()
+
+    def _check(self, spins: int) -> None:
+        # Callbacks run in order, so all that were scheduled before this one have run.
+        if self._is_moving and spins < SPINS_MAX:
+            self._is_moving = False
+            self.loop.call_soon(self._check, spins + 1, context=self.context)
+            return
+        self._is_checking, self.cause = False, 0
+        if not self.is_closed:
+            self._advance()

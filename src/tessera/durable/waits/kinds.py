@@ -1,0 +1,153 @@
+"""What each kind of wait records when it starts and when it ends."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from tessera import models
+from tessera.core.limits import SECOND_US
+from tessera.durable.execution import Execution
+from tessera.durable.history import entries as events
+from tessera.durable.history.calls import Call
+from tessera.durable.history.entries import Entry
+from tessera.durable.history.log import History, Record
+from tessera.durable.inputs import Inputs
+
+REJECTED: Final = "\n\nThe previous answer was not accepted: "
+
+
+class Wait(Call):
+    """A call that ends at a deadline, or through something that happens in the store.
+
+    Attributes:
+        until_us: The deadline.
+        ended_us: When the outcome came about.
+        outcome: The end that the store has reported, with its output.
+    """
+
+    seconds: float | None = None
+    until_us: int | None = None
+    ended_us: int | None = None
+    outcome: tuple[events.End, Any] | None = None
+
+    @property
+    def start(self) -> Entry | None:
+        """The entry with which the wait started."""
+        return None if self.record is None else self.record.start
+
+    @property
+    def store_key(self) -> str:
+        """The name of a started wait in the store. A wait that starts again gets a new one."""
+        assert self.start is not None
+        return self.start.key
+
+    def adopt(self, record: Record, history: History) -> bool:
+        """Take a matching record, and with it the deadline."""
+        if record.start and isinstance(record.start.event, events.Started):
+            self.until_us = record.start.event.until_us
+        return super().adopt(record, history)
+
+    def record_start(self, execution: Execution) -> None:
+        """Fix the deadline, and record that the wait has started."""
+        if self.until_us is None and self.seconds is not None:
+            self.until_us = execution.now_us() + round(self.seconds * SECOND_US)
+        self.identity.check = self.inputs.check()
+        event = events.Started(self.identity, self.until_us)
+        execution.history.append(event, self.name, **self._describe(event, execution))
+
+    def record_end(self, history: History) -> Entry:
+        """Record the wait's outcome, or that its deadline has passed."""
+        event, output = self.outcome or (self._expiry(), None)
+        return history.append(event, self.name, output)
+
+    def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
+        """Complete the event of the wait's start, and return the other fields of its row."""
+        return {}
+
+    def _expiry(self) -> events.End:
+        return events.Expired(self.identity)
+
+
+class Sleep(Wait):
+    """A call of `context.sleep`. It keeps its deadline if its length changes."""
+
+    def __init__(self, seconds: float) -> None:
+        super().__init__("sleep", "sleep", Inputs.of_data(seconds))
+        self.seconds = seconds
+
+    def difference(self, record: Record) -> str | None:
+        """Return None: any recorded sleep will do, although one of the same length is preferred."""
+        return None
+
+    def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
+        return {"kind": "sleep", "output": self.until_us, "duration_seconds": self.seconds}
+
+    def _expiry(self) -> events.End:
+        return events.Returned(self.identity)
+
+
+class Question(Wait):
+    """One asking of an approval. `remark` says why an earlier answer was rejected."""
+
+    def __init__(self, text: str, hint: Any, timeout: float | None, remark: str = "") -> None:
+        super().__init__("question", "approval", Inputs.of_data(text))
+        self.text, self.hint, self.seconds, self.remark = text, hint, timeout, remark
+
+    def adopt(self, record: Record, history: History) -> bool:
+        """Take a recorded question, unless the caller has a result that it lacked when that was asked."""
+        if record.start and isinstance(asked := record.start.event, events.Started):
+            results = self.seen & history.results
+            if results >> record.index or results & history.bits(asked.unseen):
+                return False
+        return super().adopt(record, history)
+
+    def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
+        if execution.history.diverged_at >= 0:  # restoring the earlier code would bring these back
+            event.unseen = [each.end.key for each in execution.replay.unclaimed if each.end]
+        return {"output": self.text + self.remark}
+
+
+class Children(Wait):
+    """A call of `context.call` or `context.map`. Its outcome lists a `child_outcome` for each child.
+
+    Attributes:
+        specs: The children's fields, as for `update_waits`.
+        ids: The children's ids, once they are known.
+        is_created: True if the children are believed to exist in the store.
+        was_sent: True if this run has asked the store to create them.
+        legacy_outcomes: The outcomes that a journal in the first format relied on, by id.
+    """
+
+    def __init__(self, name: str, specs: list[dict[str, Any]], inputs: Inputs) -> None:
+        super().__init__("children", name, inputs)
+        self.specs = specs
+        self.ids: list[str] = []
+        self.is_created = self.was_sent = False
+        self.legacy_outcomes: Mapping[str, Any] = {}
+
+    def adopt(self, record: Record, history: History) -> bool:
+        """Take a matching record, and with it the children's ids."""
+        if record.start is not None:
+            self.ids = record.start.output or self.ids
+            self.is_created = True  # until the store says otherwise
+        if record.end is not None and record.end.is_legacy:
+            record.end.output = [self.legacy_outcomes.get(each) for each in self.ids]
+            record.end = record.end if all(record.end.output) else None
+        return super().adopt(record, history)
+
+    def conclude(self, outcomes: Mapping[str, Any]) -> None:
+        """Set the wait's outcome from those of its children, by id."""
+        listed = [outcomes[each] for each in self.ids]
+        event = events.Raised if any("error" in each for each in listed) else events.Returned
+        self.outcome = event(self.identity), listed
+
+    def _describe(self, event: events.Started, execution: Execution) -> dict[str, Any]:
+        return {"output": self.ids}
+
+
+def child_outcome(child: models.ChildResult) -> dict[str, Any]:
+    """Return how a finished child appears in its parent's history."""
+    if child.state == "done" and child.error is None:
+        return {"task_id": child.task_id, "output": child.output}
+    return {"task_id": child.task_id, "state": child.state, "error": child.error}

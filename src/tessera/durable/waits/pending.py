@@ -1,0 +1,183 @@
+"""Keep the store informed of what a task function waits for, and learn from it what has ended."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from tessera import models
+from tessera.core import errors, limits
+from tessera.core.limits import SECOND_US
+from tessera.core.timestamps import instant_us
+from tessera.durable import values
+from tessera.durable.execution import Execution
+from tessera.durable.history import entries as events
+from tessera.durable.waits.children import Family
+from tessera.durable.waits.kinds import Children, Question, Wait
+from tessera.worker import reports
+from tessera.worker.outcomes import Failed, Suspend
+
+CHILDREN_PER_REQUEST_MAX: Final = 1_000
+# With more groups than this, ends are collected for a while, so that each does not cost a replay.
+PROMPT_GROUPS_MAX: Final = 10
+COLLECT_SECONDS: Final = 1.0
+COLLECT_SECONDS_PER_GROUP: Final = 0.002
+
+
+class PendingWaits:
+    """The waits of one run that have started and not ended.
+
+    Attributes:
+        remote: The questions and children among them.
+        suspended: The waits and timers for which the task gives up its lease.
+        is_stale: True if some of those began in an earlier run, and the store has not been asked about them.
+        has_changes: True if the store does not know of a new or an abandoned wait.
+    """
+
+    def __init__(self, execution: Execution) -> None:
+        self.all: dict[Wait, None] = {}
+        self.remote: dict[Wait, None] = {}
+        self.suspended: list[Wait] = []
+        self.is_stale = self.has_changes = False
+        self.family = Family(execution)
+        self._execution = execution
+        self._abandoned: list[Wait] = []
+        self._has_news = False
+        self._updating = asyncio.Lock()
+
+    @property
+    def has_abandoned(self) -> bool:
+        """True if the next update cancels children or withdraws a question."""
+        return bool(self._abandoned)
+
+    def add(self, wait: Wait) -> None:
+        """Start a wait, or continue one that an earlier run started."""
+        if is_new := wait.start is None:
+            if isinstance(wait, Children) and not wait.ids:
+                self.family.name(wait)
+            wait.record_start(self._execution)
+        self.all[wait] = None
+        if isinstance(wait, Children) and not wait.ids:
+            wait.until_us = 0
+            wait.conclude({})
+        elif wait.kind != "sleep":
+            self.remote[wait] = None
+            self.is_stale |= not is_new
+            self.has_changes = True
+            self._has_news |= is_new
+
+    def remove(self, wait: Wait) -> None:
+        """Forget a wait that has ended, or abandon one that has not. Abandoned children are cancelled."""
+        self.all.pop(wait, None)
+        self.remote.pop(wait, None)
+        if (
+            wait.start
+            and not wait.end
+            and wait.kind != "sleep"
+            and not (self._execution.is_over or self.suspended)
+        ):
+            self._abandoned.append(wait)
+            self.has_changes = True
+
+    async def update(self) -> list[Wait]:
+        """Send the changes to the store, and return the questions and children that have ended."""
+        async with self._updating:
+            self.is_stale = self.has_changes = False
+            waits = {wait.store_key: wait for wait in list(self.remote)}
+            news = await self.send(**await self._prepare(waits.values()))
+            ended = await self._ended_children(news.groups, waits)
+        for answer in news.answers:
+            ended.append(wait := waits[answer.key])
+            wait.outcome = events.Returned(wait.identity), answer.answer
+            wait.ended_us = instant_us(answer.answered_at)
+        self._has_news |= bool(ended)
+        return ended
+
+    async def suspension(self, waits: list[Wait], *, until_all: bool = False) -> Suspend:
+        """Return the instruction that ends the lease until the first of `waits` has ended."""
+        execution, fields = self._execution, await self._prepare(waits)
+        deadlines = [wait.until_us for wait in waits if wait.until_us is not None]
+        delays = [max(0.0, self._seconds_until(min(deadlines)))] if deadlines else []
+        if self._has_news and len(fields["groups"]) > PROMPT_GROUPS_MAX and not until_all:
+            delays.append(COLLECT_SECONDS + COLLECT_SECONDS_PER_GROUP * len(fields["groups"]))
+            until_all = True
+        wake_in = min(*delays, limits.DELAY_SECONDS_MAX) if delays else None
+        fields |= {"wake_in": wake_in, "wake_on_all": until_all, "needs_cleanup": execution.needs_cleanup}
+        if fields["questions"] or fields["groups"]:
+            return Suspend(fields, reports.PARKED if fields["questions"] else reports.SPLIT)
+        return Suspend(fields, reports.RELEASED)
+
+    async def send(self, **fields: Any) -> models.Waits:
+        """Call `update_waits` for this task."""
+        held = self._execution.held
+        try:
+            return await held.request(partial(held.link.store.update_waits, held.lease.task_id, **fields))
+        except (errors.InvalidRequest, errors.NotFound) as error:
+            raise Failed(
+                f"the task's children or questions were rejected: {error.detail}. Correct that, then run "
+                "`tessera retry`",
+                retry=False,
+            ) from None
+
+    async def _prepare(self, waits: Iterable[Wait]) -> dict[str, Any]:
+        """Create and cancel children, and return the fields that list `waits`."""
+        history = self._execution.history
+        abandoned, self._abandoned = [wait for wait in self._abandoned if isinstance(wait, Children)], []
+        for wait in abandoned:
+            history.rely_on(wait.seen)
+        await self._execution.journal.flush()
+        if abandoned:
+            await self.send(cancel=[wait.store_key for wait in abandoned])
+            for wait in abandoned:
+                history.rely_on(history.append(events.Abandoned(wait.identity), wait.name).bit)
+            await self._execution.journal.flush()
+        groups = [wait for wait in waits if isinstance(wait, Children)]
+        for batch in _batches(groups):
+            await self.send(children=batch)
+        questions = [self._question(wait) for wait in waits if isinstance(wait, Question)]
+        return {"groups": [wait.store_key for wait in groups], "questions": questions}
+
+    async def _ended_children(self, groups: list[models.WaitGroup], waits: dict[str, Any]) -> list[Wait]:
+        times_us: dict[Children, int] = {}
+        for group in groups:
+            if group.size < len((wait := waits[group.group]).ids):
+                # An earlier run stopped before it had created them all.
+                self.is_stale |= not wait.was_sent
+                wait.is_created = False
+            elif group.ended_at is not None:
+                times_us[wait] = instant_us(group.ended_at)
+        outcomes = await self.family.outcomes([wait.store_key for wait in times_us])
+        ended = [wait for wait in times_us if all(each in outcomes for each in wait.ids)]  # or just requeued
+        for wait in ended:
+            wait.ended_us = times_us[wait]
+            wait.conclude(outcomes)
+        return [*ended]
+
+    def _question(self, wait: Question) -> dict[str, Any]:
+        seconds = None if wait.until_us is None else self._seconds_until(wait.until_us)
+        text, schema = wait.text + wait.remark, values.schema_of(wait.hint)
+        return {"key": wait.store_key, "text": text, "schema": schema, "expires_in": seconds}
+
+    def _seconds_until(self, time_us: int) -> float:
+        return (time_us - self._execution.now_us()) / SECOND_US
+
+
+def _batches(waits: list[Children]) -> Iterator[list[dict[str, Any]]]:
+    """Yield the children that must be created, in lists that fit in a request."""
+    batch: list[dict[str, Any]] = []
+    size = 0
+    for wait in (wait for wait in waits if not wait.is_created):
+        wait.is_created = wait.was_sent = True
+        for spec, task_id in zip(wait.specs, wait.ids, strict=True):
+            length = len(msgspec.json.encode(child := spec | {"task_id": task_id, "group": wait.store_key}))
+            if batch and (size + length > limits.BATCH_BYTES_MAX or len(batch) == CHILDREN_PER_REQUEST_MAX):
+                yield batch
+                batch, size = [], 0
+            batch.append(child)
+            size += length
+    if batch:
+        yield batch
