@@ -182,6 +182,19 @@ def test_a_step_s_retries_replace_those_of_the_task(pipeline, options, calls):
     assert pipeline.result == f"a{calls + 1}"
 
 
+def test_a_rate_limit_pauses_a_step_that_has_no_retries_left(pipeline):
+    async def flow(context):
+        try:
+            return await context.options(retries=0).step("ask", pipeline.effect, "a")
+        finally:
+            await context.step("log", pipeline.effect, "log")
+
+    pipeline.failures["a"] = 5
+    pipeline.start(flow, uses=pipeline.app.limit("provider", pause_on=ConnectionError))
+
+    assert (pipeline.finish().state, pipeline.effects) == ("done", [*"aaaaaa", "log"])
+
+
 def test_backoff_takes_no_time_in_a_unit_test(pipeline):
     async def flow(context):
         return await context.options(retries=1, backoff=3_600).step("ask", pipeline.effect, "a")
@@ -245,6 +258,7 @@ def test_a_cancelled_task_cleans_up(pipeline, style):
 
 def test_a_task_that_is_cancelled_in_a_step_only_cleans_up(pipeline):
     async def flow(context):
+        await asyncio.to_thread(threading.Event().wait, 0.05)
         with suppress(BaseException):
             try:
                 await context.step("use", pipeline.hang, "use")

@@ -99,7 +99,7 @@ def _as_reported(execution: Execution, error: BaseException) -> BaseException:
             f". A later step has run in response to this failure, so {standing[0].name!r} is not retried. "
             f"To start the task again, run `tessera retry {task_id} --from-scratch`"
         )
-    elif not (is_final or any(map(execution.is_exhausted, leaves(error)))):
+    elif not is_final and (not execution.is_exhausted(error) or execution.will_retry(error)):
         return error
     final = Failed(summary, retry=False)
     final.__cause__ = error

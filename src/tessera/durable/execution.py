@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -20,6 +21,7 @@ from tessera.durable.history.entries import CLEANING, Entry
 from tessera.durable.history.log import History, Record
 from tessera.durable.history.replay import OnChange, Replay, describe_change
 from tessera.durable.journal import Journal
+from tessera.durable.pauses import leaves
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
@@ -41,7 +43,7 @@ class Policy:
     """
 
     on_change: OnChange = "fail"
-    will_retry: Callable[[BaseException, int], bool] = lambda error, failures: getattr(error, "retry", True)
+    will_retry: Callable[[BaseException, float], bool] = lambda error, failures: getattr(error, "retry", True)
     function: Callable[..., Any] | None = None
     encode_arguments: Callable[[Any, Any], dict[str, Any]] = lambda args, kwargs: dict(kwargs)
     is_dry_run: bool = False
@@ -125,13 +127,14 @@ class Execution:
 
     def is_exhausted(self, error: BaseException) -> bool:
         """Return True if `error` comes from a step that has used up its own retries."""
-        _, entry = self.errors.get(id(error), (None, None))
-        return entry is not None and isinstance(entry.event, events.Raised) and entry.event.is_final
+        known = filter(None, map(self.errors.get, map(id, leaves(error))))
+        return any(isinstance(entry.event, events.Raised) and entry.event.is_final for _, entry in known)
 
     def will_retry(self, error: BaseException) -> bool:
         """Return True if the task would get another attempt after `error`. Progress restores its attempts."""
         failures = 0 if self.history.has_progressed else self.held.lease.failures
-        return not self.is_exhausted(error) and self.policy.will_retry(error, failures)
+        # Even without attempts, a rate limit error pauses the task instead of failing it.
+        return self.policy.will_retry(error, math.inf if self.is_exhausted(error) else failures)
 
     def postpone_cleanup(self, call: Call) -> None:
         """Skip a call that cleans up after a failure, by raising that failure, if a retry comes first.

@@ -105,7 +105,7 @@ class TaskHandler:
                 retry=False,
             )
 
-    def _will_retry(self, lease: models.Lease, error: BaseException, failures: int) -> bool:
+    def _will_retry(self, lease: models.Lease, error: BaseException, failures: float) -> bool:
         has_attempts = failures + 1 < self._allowed.get(lease.queue, 0)
         return self._release_for(error) is not None or (has_attempts and not self._final_causes(error))
 

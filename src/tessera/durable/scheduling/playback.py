@@ -71,6 +71,10 @@ class Playback:
         if entry.blobs:
             self._turns.request("load", partial(self._execution.journal.load_output, entry))
             return
+        branches = self._turns.branches
+        if call is None and branches.are_active(branches.delayed(self._waiting())):  # it may enter a `try`
+            self._pause()
+            return
         heapq.heappop(self._recorded)
         if call is None:
             self._replay.delivered = entry.index
@@ -106,8 +110,7 @@ class Playback:
         if replay.first_missing() < limit and (
             is_idle or self._execution.running or turns.branches.are_active(delayed)
         ):
-            self._live.advance_unrecorded()
-            turns.wake_in(RECHECK_SECONDS)
+            self._pause()
             return not is_idle
         if limit == math.inf and self._search(is_final=True):
             return True
@@ -119,6 +122,11 @@ class Playback:
                 self._execution.replace(replaced, call)
         replay.skip_to(limit)
         return False
+
+    def _pause(self) -> None:
+        """Let the branches that await something unrecorded catch up."""
+        self._live.advance_unrecorded()
+        self._turns.wake_in(RECHECK_SECONDS)
 
     def _search(self, *, is_final: bool) -> bool:
         calls = [call for call, was_searched in self._held.items() if is_final or not was_searched]
