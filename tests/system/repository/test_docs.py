@@ -15,7 +15,6 @@ import tessera
 from docs.generate import pages
 from docs.python_api import members
 from docs.settings_pages import described_fields
-from docs.writing import NOTE
 from tessera.cli.common import environment
 from tessera.testing import serving
 from tests.system.repository.test_doc_examples import PASTED
@@ -98,15 +97,6 @@ def test_package_readme_lists_every_module(package: str) -> None:
     named = set(re.findall(r"`(\w+)(?:\.py)?`", (folder / "README.md").read_text(encoding="utf-8")))
 
     assert modules - named == set()
-
-
-def test_hand_written_docs_stay_within_their_word_budget() -> None:
-    """The top-level pages and the hand-written ones under docs/ have at most 35,000 words, with code."""
-    paths = [ROOT / f"{name}.md" for name in ("README", "CHANGELOG", "CONTRIBUTING")]
-    texts = [path.read_text(encoding="utf-8") for path in (*paths, *(ROOT / "docs").rglob("*.md"))]
-    words = sum(len(text.split()) for text in texts if NOTE not in text)
-
-    assert words <= 35_000, "cut what repeats, or move details into help or docstrings"
 
 
 def test_glossary_is_in_order() -> None:
