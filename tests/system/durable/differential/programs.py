@@ -45,16 +45,19 @@ class Request:
     $field
 
     async def send(self) -> Reply:
-        return await work$suffix(self)
+        return await work(self)
 
-async def work$suffix(request, prompt="") -> Reply:
-    return Reply(await outside.perform(request)$edit)
+async def helper$suffix(request):
+    return await outside.perform(request)
+
+async def work(request, prompt="") -> Reply:
+    return Reply(await helper$suffix(request)$edit)
 
 async def draw() -> Reply:
-    return await work$suffix(hidden.get())
+    return await work(hidden.get())
 
 async def child(context, request: Request) -> Reply:
-    return await context.step("work", work$suffix, request)
+    return await context.step("work", work, request)
 
 async def limited$suffix(semaphore, branch, v):
     async with semaphore:
@@ -120,7 +123,7 @@ class Generator:
         ]
 
     def review(self) -> Lines:
-        return [*self.step("work$suffix, r, PROMPT"), *self.step(input='""'), *self.approval(), *self.step()]
+        return [*self.step("work, r, PROMPT"), *self.step(input='""'), *self.approval(), *self.step()]
 
     def sleep(self) -> Lines:
         self._calls_left -= 1
@@ -249,9 +252,7 @@ class Generator:
         return generated
 
     def _step_function(self) -> str:
-        return self._random.choice(
-            ["work$suffix, r", "work$suffix, r, prompt=PROMPT", "lambda: work$suffix(r)", "r.send"]
-        )
+        return self._random.choice(["work, r", "work, r, prompt=PROMPT", "lambda: work(r)", "r.send"])
 
     def _request(self, kind: str, input: str = "") -> str:
         self._calls_left -= 1

@@ -24,7 +24,7 @@ def fault(program: Program, run: DurableRun) -> str | None:
         return str(error)
     if run.log.violations:
         return run.log.violations[0]
-    if "--from-scratch" in run.error:  # the advice of `CodeChanged`
+    if "Either the code has changed" in run.error:
         return None if run.is_changed and program.change != "rerun" else "needless CodeChanged"
     if run.error and "ConnectionError" not in run.error and "ExceptionGroup" not in run.error:
         return "unexpected error"
