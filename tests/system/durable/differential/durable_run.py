@@ -69,7 +69,8 @@ class DurableRun:
     @property
     def punctual_until(self) -> float:
         """The tick of the first crash or retried failure. Both can delay any event from then on."""
-        retried = [each[0].end.tick for each in self.log.effects.values() if each[1:] and each[0].end]
+        failures = [each.end for each in self.log.failures()]
+        retried = [moment.tick for moment in failures if moment.position < self.log.last_retry]
         return min([self._first_crash, *retried])
 
     def finish(self) -> None:
@@ -89,7 +90,9 @@ class DurableRun:
     def settled(self, report: Report) -> None:
         if self._outside.is_alive:
             self._runs += 1
-            self.log.write(f"{report.lease.kind}: {report.word}")
+            moment = self.log.write(f"{report.lease.kind}: {report.word}")
+            if (report.lease.task_id, report.word) == (TASK, "failed") and not self._has_ended():
+                self.log.last_retry = moment.position
 
     def cannot_claim(self, error: Exception) -> None:
         raise error
@@ -167,12 +170,13 @@ class DurableRun:
                 self._asked[question.question_id] = self.log.start(self.log.questions[question.question])
 
     def _crash(self, how: str) -> None:
-        self.log.write(f"the worker {how}")
+        self.log.last_retry = self.log.write(f"the worker {how}").position
         self._crashes_left -= 1
         self._first_crash = min(self._first_crash, self.log.tick)
 
     def _recover(self) -> None:
         """Release a dead worker's leases, or let them expire if that cannot use up a task's retries."""
+        self._store.reap()
         for task in self._leased():
             if task.failures or self._random.random() < 0.5:
                 self._store.release(task.task_id, task.fencing_token)

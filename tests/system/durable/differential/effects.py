@@ -88,7 +88,7 @@ class EffectLog:
         self.effects: defaultdict[str, list[Effect]] = defaultdict(list)
         self.questions: dict[str, Any] = {}
         self.trace: list[str] = []  # of the latest run
-        self._last_failure = -1
+        self.last_retry = 0  # the position at which an attempt last failed or was interrupted
 
     def write(self, line: str) -> Moment:
         self.lines.append(f"{self.tick:3} {line}")
@@ -112,12 +112,13 @@ class EffectLog:
 
     def end(self, effect: Effect, state: str) -> None:
         effect.state, effect.end = state, self.write(f"{effect.text} {state}")
-        if state == "failed":
-            self._last_failure = effect.end.position
+
+    def failures(self) -> list[Effect]:
+        return [each for effects in self.effects.values() for each in effects if each.state == "failed"]
 
     def _may_repeat(self, effect: Effect) -> bool:
-        is_cancelled_by_failure = effect.state == "cancelled" and self._last_failure > effect.start.position
-        return effect.state == "failed" or effect.is_interrupted or is_cancelled_by_failure
+        is_retried = effect.state == "cancelled" and self.last_retry > effect.end.position
+        return effect.state == "failed" or effect.is_interrupted or is_retried
 
 
 class Outside:

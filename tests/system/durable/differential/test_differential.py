@@ -33,7 +33,7 @@ def fault(program: Program, run: DurableRun) -> str | None:
     for label, effects in run.log.effects.items():
         if len({effect.key for effect in effects}) > 1 and not run.is_changed:
             return f"unstable idempotency key: {label}"
-    failed = [each for effects in run.log.effects.values() for each in effects if each.state == "failed"]
+    failed = run.log.failures()
     is_only_failure = len(failed) == 1 and not failed[0].text.startswith("child")
     if run.error and is_only_failure and program.is_sequential and run.punctual_until == math.inf:
         return "no retry"
