@@ -26,7 +26,8 @@ class Surroundings:
         traits: Hashes of state that may differ between runs, such as the attributes of an ordinary object.
         read_traits: Returns the traits as they are now.
         telling: The traits that tell this call from similar ones. Only these must match.
-        shared: The arguments that another branch has passed to a step, too.
+        item: A hash of the items of the enclosing loops. If it has changed, every trait must match.
+        shared: What another branch has given to a step too, and whether it has changed since then.
     """
 
     lifetimes: Lifetimes
@@ -35,7 +36,8 @@ class Surroundings:
     traits: dict[str, str] = field(default_factory=dict)
     read_traits: Callable[[], dict[str, str]] = dict
     telling: set[str] = field(default_factory=set)
-    shared: set[str] = field(default_factory=set)
+    item: str = ""
+    shared: dict[str, bool] = field(default_factory=dict)
 
 
 _NOTHING: Final = Surroundings(Lifetimes(None))
@@ -91,10 +93,11 @@ class Inputs:
     def check(self) -> dict[str, Any] | None:
         """Return what `difference` needs besides `exact`, as JSON. Call `changes` first if a step has run."""
         around = self._around
-        if self._is_simple and not around.shared & self._changed:
+        if self._is_simple and not around.shared.keys() & self._changed:
             return None
         # What concurrent steps see of each other's changes depends on timing.
         unstable = self._changed - (self._explicit.keys() - around.shared)
+        unstable |= {label for label in around.captured if around.shared.get(label)}
         unstable |= {label.removeprefix("*") for label in unstable}
         now, hashed = around.read_traits(), _hasher(self._classes)
         traits = [label for label, value in around.traits.items() if now.get(label) == value]
@@ -105,6 +108,7 @@ class Inputs:
             "classes": list(map(list, self._classes)),
             "traits": {label: around.traits[label] for label in traits},
             "telling": [label for label in traits if label in around.telling],
+            "item": around.item,
             "changed": sorted(self._changed - self._explicit.keys()),
         }
         return {name: part for name, part in check.items() if part}
@@ -127,8 +131,9 @@ class Inputs:
             if now[label] != value if label in now else renamed and value not in renamed:
                 yield label
         yield from (label for label in check.get("changed", ()) if label not in around.watched and renamed)
+        is_other_item = around.item and check.get("item", around.item) != around.item
         for label, value in check.get("traits", {}).items():
-            is_telling = label in around.telling or label in check.get("telling", ())
+            is_telling = is_other_item or label in around.telling or label in check.get("telling", ())
             is_compared = label.partition(".")[0] in captured.keys() & now.keys()
             if is_telling and not is_compared and around.traits.get(label, value) != value:
                 yield label

@@ -90,7 +90,7 @@ class Names(NamedTuple):
 
     used: tuple[str, ...]
     assigned: set[str]
-    looped: set[str]
+    looped: list[tuple[str, range]]  # with the bytecode offsets of the loop
 
 
 @lru_cache(maxsize=1024)
@@ -98,16 +98,17 @@ def names_in(code: CodeType) -> Names:
     """Return the names in a function's code. `used` and `assigned` include its nested functions."""
     nested = [names_in(each) for each in code.co_consts if isinstance(each, CodeType)]
     used = sorted({*code.co_names, *(name for each in nested for name in each.used)})
-    names = Names(tuple(used), {name for each in nested for name in each.assigned}, set())
-    is_loop_target = False
+    names = Names(tuple(used), {name for each in nested for name in each.assigned}, [])
+    loop = None  # while its variables are being assigned
     for instruction in dis.get_instructions(code):
         operation, name = instruction.opname, instruction.argval
         if operation == "STORE_DEREF":
             names.assigned.add(name)
-        if is_loop_target and operation.startswith("STORE_"):  # Python 3.13 combines two instructions
-            names.looped.update(name[: operation.count("STORE_")] if isinstance(name, tuple) else [name])
+        if loop and operation.startswith("STORE_"):  # Python 3.13 combines two instructions
+            stored = name[: operation.count("STORE_")] if isinstance(name, tuple) else [name]
+            names.looped.extend((each, loop) for each in stored)
         elif not operation.startswith(("UNPACK_", "EXTENDED_ARG")):
-            is_loop_target = operation == "FOR_ITER"
+            loop = range(instruction.offset, name) if operation == "FOR_ITER" else None
     return names
 
 
@@ -123,6 +124,17 @@ def run_frames() -> list[FrameType]:
             frames.append(frame)
             end = len(frames) if frame.f_code.co_flags & inspect.CO_COROUTINE else end
     return frames[:end]  # uvloop has no frames of its own
+
+
+def loop_items(frames: list[FrameType]) -> list[object]:
+    """Return the current items of the `for` loops that the frames are in, without counters beside them."""
+    items = [
+        frame.f_locals.get(name)
+        for frame in frames
+        for name, offsets in names_in(frame.f_code).looped
+        if frame.f_lasti in offsets
+    ]
+    return [item for item in items if type(item) is not int] or items
 
 
 def encloses(outer: CodeType, inner: CodeType) -> bool:

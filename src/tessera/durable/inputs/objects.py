@@ -78,8 +78,10 @@ def is_array(value: object) -> bool:
 def defaults_of(kind: Any) -> dict[str, Any]:
     """Return the default of each field of a dataclass, struct or model, or a marker if it has none."""
     fields: dict[str, Any] = getattr(kind, "__pydantic_fields__", None) or getattr(kind, "model_fields", {})
+    pairs = [(field.name, field.default) for field in getattr(kind, "__attrs_attrs__", ())]
     if issubclass(kind, msgspec.Struct):  # `structs.fields` would evaluate the annotations
-        pairs = zip(reversed(kind.__struct_fields__), reversed(kind.__struct_defaults__), strict=False)
+        pairs += zip(reversed(kind.__struct_fields__), reversed(kind.__struct_defaults__), strict=False)
+    if pairs:
         return {name: _default(value, getattr(value, "factory", None)) for name, value in pairs}
     if not fields and dataclasses.is_dataclass(kind):
         fields = {field.name: field for field in dataclasses.fields(kind)}

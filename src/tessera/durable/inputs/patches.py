@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Container, Iterator
+from itertools import chain
 from types import CellType
 from typing import Any
 
@@ -48,7 +49,11 @@ def apply(snapshot: Snapshot, patches: list[list[Any]], older: Container[int]) -
         trail = [snapshot.value]
         try:
             for key in path:
-                trail.append((before.get(id(trail[-1])) or members_of(trail[-1]))[key])
+                # Items of a list may have moved. Under a key, another patch may have put a newer copy.
+                old = before.get(id(parent := trail[-1]))
+                is_indexed = isinstance(old, list) and key < len(old)
+                members: Any = old if is_indexed else parent if type(parent) is dict else members_of(parent)
+                trail.append(members[key])
         except LookupError:  # a concurrent step added this object, and its own patch has the whole of it
             continue
         if not any(id(each) in older for each in trail):
@@ -63,7 +68,11 @@ def _changes(value: Any, old: Any) -> Iterator[list[Any]]:
     new = members_of(value)
     if isinstance(new, dict):
         changed = {key: item for key, item in new.items() if key not in old or not _is_same(old[key], item)}
+        if isinstance(value, CellType) and type(new.get("cell_contents")) in SCALARS:
+            changed = new  # a concurrent step may have recorded a value that this one has since undone
         # Patches are applied last to first, and new keys must keep their order.
+        if isinstance(value, dict) and [key for key in old | new if key in new] != list(new):
+            yield ["order", list(new)]
         yield from (["set", key, item] for key, item in reversed(changed.items()))
         yield from (["delete", key] for key in old if key not in new)
     elif isinstance(new, set):
@@ -104,6 +113,11 @@ def _delete(target: Any, _old: Any, key: Any) -> None:
         target.pop(key, None)
     elif key in members_of(target):
         delattr(target, key)
+
+
+def _order(target: Any, _old: Any, keys: list[Any]) -> None:
+    for key in filter(target.__contains__, keys):
+        target[key] = target.pop(key)
 
 
 def _members(target: Any, _old: Any, added: list[Any], removed: list[Any]) -> None:
@@ -149,7 +163,7 @@ def _is_same(one: object, other: object) -> bool:
 
 def _are_equal(containers: list[Any], copies: list[Any]) -> bool:
     try:
-        return containers == copies
+        return containers == copies and list(chain(*containers)) == list(chain(*copies))  # and key order
     except Exception:  # the step has stored something like an array, which compares item by item
         return False
 
@@ -158,6 +172,7 @@ _NO_RUN = Lifetimes(None)
 _OPERATIONS: dict[str, Any] = {
     "set": _set,
     "delete": _delete,
+    "order": _order,
     "members": _members,
     "tail": _tail,
     "array": _array,

@@ -10,18 +10,18 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property, partial
-from itertools import islice
+from itertools import count, islice
 from types import BuiltinMethodType, FrameType, FunctionType, MethodType, MethodWrapperType, ModuleType
 from typing import Any, Final
 
 from tessera.durable.inputs.comparison import Inputs, Surroundings
-from tessera.durable.inputs.lifetimes import Lifetimes, encloses, names_in, run_frames
-from tessera.durable.inputs.objects import CREDENTIAL, SCALARS, cells_of, is_own_module, members_of
-from tessera.durable.inputs.snapshot import Snapshot, hash_of, is_simple, name_of, without_defaults
+from tessera.durable.inputs.lifetimes import Lifetimes, encloses, loop_items, names_in, run_frames
+from tessera.durable.inputs.objects import CREDENTIAL, SCALARS, cells_of, is_own_module
+from tessera.durable.inputs.snapshot import Snapshot, hash_of, is_simple, name_of
+from tessera.durable.inputs.traits import TRAIT_CHARS, traits_of
 
 FUNCTIONS_MAX: Final = 32
-TRAITS_PER_OBJECT_MAX: Final = 32
-_TIMESTAMP: Final = re.compile(r"_at$|time(stamp)?$|started|created|deadline")
+RECENT_OBJECTS_MAX: Final = 32
 _log = logging.getLogger("tessera.worker")
 
 
@@ -34,7 +34,7 @@ class InputReader:
     def __init__(self, task_function: Callable[..., Any]) -> None:
         self._lifetimes = Lifetimes(task_function)
         self._first_calls: dict[tuple[str, str], tuple[dict[str, Any], dict[str, str], set[str]]] = {}
-        self._branches: dict[int, int] = {}
+        self._first_uses: dict[int, tuple[int, Snapshot]] = {}
 
     def of_step(self, name: str, function: partial[Any]) -> Inputs:
         """Return the inputs of a step. The code that calls the step must be on the stack."""
@@ -50,12 +50,23 @@ class InputReader:
         for label, value in explicit.items():
             if not is_simple(value):
                 explicit[label] = call.add_argument(label, value)
-                if self._branches.setdefault(id(value), _branch()) != _branch():
-                    call.around.shared.add(label)
         inputs = Inputs(explicit, call.complete())
+        for label, snapshot in call.around.watched.items():
+            if snapshot.before or snapshot.plain:
+                branch, first = self._first_use(snapshot)
+                if branch != _branch():
+                    call.around.shared[label] = hash_of(first.outline) != hash_of(snapshot.outline)
         if call.around.traits:
             self._compare_with_first((name, inputs.digest), call)
         return inputs
+
+    def _first_use(self, snapshot: Snapshot) -> tuple[int, Snapshot]:
+        """Return the branch that first gave a recently used object to a step, and the object's state then."""
+        uses, key = self._first_uses, id(snapshot.value)
+        first = uses[key] = uses.pop(key, None) or (_branch(), snapshot)
+        for oldest in list(uses)[:-RECENT_OBJECTS_MAX]:
+            uses.pop(oldest, None)
+        return first
 
     def _compare_with_first(self, key: tuple[str, str], call: _Call) -> None:
         """Note the traits in which different objects vary among calls that look the same otherwise."""
@@ -65,7 +76,6 @@ class InputReader:
             root = label.partition(".")[0]
             if traits.get(label, value) != value and owners[root] is not call.owners[root]:
                 telling.add(label)
-        telling |= around.telling
         around.telling = telling
 
 
@@ -91,16 +101,12 @@ class _Call:
                 seen[id(function)] = function
                 with suppress(Exception):  # looking at an arbitrary object can raise anything
                     self._add_callable(function)
-        around, values = self.around, _trait_values(self._soft, self._lifetimes)
-        if values:
-            around.traits = _traits(self._soft, self._lifetimes)
-            around.read_traits = partial(_traits, self._soft, self._lifetimes)
-            items = {id(f.f_locals.get(name)) for f in self._frames for name in names_in(f.f_code).looped}
-            for label, value in values.items():
-                owner = self.owners[label.partition(".")[0]]
-                is_built_from_item = id(value) in items and id(owner) not in self._lifetimes.older
-                if value is not None and (id(owner) in items or is_built_from_item):
-                    around.telling.add(label)
+        around = self.around
+        around.read_traits = partial(traits_of, self._soft, self._lifetimes)
+        around.traits = around.read_traits()
+        if around.traits and (items := loop_items(self._frames)):
+            traits = traits_of(dict(zip(map(str, count()), items, strict=False)), self._lifetimes)
+            around.item = hash_of(traits)[:TRAIT_CHARS]
         return around
 
     @cached_property
@@ -163,47 +169,6 @@ class _Call:
 
     def _unused(self, label: str) -> str:
         return self._unused(f"{label}'") if label in self.around.watched else label
-
-
-def _traits(soft: dict[str, Any], lifetimes: Lifetimes) -> dict[str, str]:
-    return {
-        label: hash_of(
-            Snapshot(value, lifetimes, is_explicit=False).outline,
-            lambda node: node.fields if node.defaulted is None else without_defaults(node),
-        )[:10]
-        for label, value in _trait_values(soft, lifetimes).items()
-    }
-
-
-def _trait_values(soft: dict[str, Any], lifetimes: Lifetimes) -> dict[str, Any]:
-    """Return the values that may identify the objects in `soft`, leaving out those likely to change."""
-    found: dict[str, Any] = {}
-    for label, value in soft.items():
-        is_older = id(value) in lifetimes.older
-        with suppress(Exception):  # looking at an arbitrary object can raise anything
-            if isinstance(value, type | FunctionType):
-                found[label] = value.__name__
-            elif is_older and id(value) in lifetimes.names:
-                found[label] = lifetimes.names[id(value)]
-            elif type(value).__module__.startswith(("tessera.durable", "unittest.mock")):
-                continue
-            elif not (members := value if type(value) is dict else members_of(value)):
-                found[label] = value
-            elif isinstance(members, dict):
-                is_open = not is_older and (
-                    members is value or is_own_module(type(value).__module__, lifetimes.package)
-                )
-                for name, item in islice(members.items(), TRAITS_PER_OBJECT_MAX):
-                    is_stable = type(name) is str and not (CREDENTIAL.search(name) or _TIMESTAMP.search(name))
-                    if is_stable and (
-                        is_open or type(item) is str or (is_older and type(item) in (int, float))
-                    ):
-                        # A dict's keys are data, which must not be recorded.
-                        key = f"#{hash_of(name)[:6]}" if isinstance(value, dict) else name
-                        found[f"{label}.{key}"] = item
-            else:
-                found[label] = list(value) if isinstance(value, tuple) else value
-    return found
 
 
 def _is_key(name: str) -> bool:

@@ -6,6 +6,7 @@ import gc
 import hashlib
 import inspect
 import math
+import re
 from collections import ChainMap, UserDict, deque
 from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
@@ -30,9 +31,10 @@ from tessera.durable.inputs.objects import (
 )
 
 # Data in explicit arguments is always read completely. This bounds everything else.
-READ_VALUES_MAX: Final = 20_000
+READ_VALUES_MAX: Final = 5_000
 _BYTES_PER_VALUE: Final = 500  # bulk data that takes as long to hash as one value takes to visit
 _PLAIN: Final = SCALARS | {dict, list, tuple}
+_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _encode: Final = msgpack.Encoder(order="deterministic").encode
 
 
@@ -63,7 +65,9 @@ def name_of(function: object) -> str:
 def is_simple(value: Any) -> bool:
     """Return True for the most common values that are their own outline."""
     kind = type(value)
-    return value.isascii() if kind is str else value.bit_length() < 64 if kind is int else kind in SCALARS
+    if kind is str:
+        return value.isascii() or not _SURROGATE.search(value)
+    return value.bit_length() < 64 if kind is int else kind in SCALARS
 
 
 class Snapshot:
@@ -127,10 +131,15 @@ class Snapshot:
             return self._read_array(value, is_explicit)
         if kind.__module__ == "numpy" and hasattr(kind, "item"):
             return read(value.item())
-        if (fields := fields_of(value)) is not None:
+        is_own = self._lifetimes is None or is_own_class(kind, self._lifetimes.package)
+        fields = members_of(value) if is_own and hasattr(kind, "__attrs_attrs__") else fields_of(value)
+        if fields is not None:
             return self._read_record(value, fields, is_explicit)
         if isinstance(value, list | tuple | deque | bytearray | set | dict):
             value = self.before.setdefault(id(value), members_of(value))
+            if not is_explicit and self._budget <= 0:  # changes to the container itself are still found
+                self._budget = -1
+                return None
         if isinstance(value, list):
             return list(map(read, value))
         # Iterating over another kind of mapping may read a file or a database.
@@ -142,7 +151,7 @@ class Snapshot:
             )
         if isinstance(value, Set):
             return sorted(map(read, value), key=_order)
-        if kind is CellType or (self._lifetimes and is_own_class(kind, self._lifetimes.package)):
+        if kind is CellType or (self._lifetimes and is_own):
             return self._opaque(value) if is_older else self._read_object(value)
         with suppress(InvalidValue):
             return read(plain_json(value))
@@ -185,7 +194,11 @@ class Snapshot:
     def _read_array(self, value: Any, is_explicit: bool) -> Any:
         if not self._spend(math.prod(value.shape) * 8 // _BYTES_PER_VALUE, is_explicit):
             return self._opaque(value)
-        array = value.__array__()
+        is_mixed = type(value).__name__ == "DataFrame" and len(set(value.dtypes)) > 1
+        if is_mixed and hasattr(value, "astype"):  # a common numeric type would round large integers
+            array = value.astype(object).__array__()
+        else:
+            array = value.__array__()
         labels = [list(map(str, getattr(value, axis, ()))) for axis in ("columns", "index")]
         items = Snapshot(array.tolist()).outline if array.dtype.hasobject else array.tobytes()
         self.before[id(value)] = hashed = hash_of([labels, array.shape, str(array.dtype), items])
