@@ -8,7 +8,7 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import FrameType
 from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, Unpack, overload
@@ -27,6 +27,7 @@ from tessera.durable.hints import module_name
 from tessera.durable.notices import NoticeLog, Notices
 from tessera.durable.options import Duration, TaskOptions
 from tessera.durable.pauses import ExceptionClasses, Limit, exception_classes
+from tessera.durable.signatures import Signature
 from tessera.durable.store_setup import StoreSetup
 from tessera.durable.task import Task
 from tessera.library import Tessera
@@ -108,6 +109,7 @@ class App:
         self._tasks: dict[str, Task[..., Any]] = {}
         self._limits: dict[str, Limit] = {}
         self._background: list[BackgroundWorker] = []
+        self._signatures: dict[Declaration, Signature] = {}
         self._has_warned = False
         self._notices = Notices(self)
 
@@ -275,6 +277,9 @@ class App:
                 The message lists the `tessera` commands that an admin can run.
         """
         self._store_setup().apply(self.queues, self.queues)
+        for task in self._declarations.values():
+            with suppress(NameError):  # in an annotation, which a worker reports
+                self._signature(task).publish(is_worker=False)
 
     def worker(
         self, queues: str | Iterable[str] | None = None, *, parallel: int = PARALLEL_DEFAULT, **settings: Any
@@ -303,9 +308,15 @@ class App:
         worker, setup = Worker(served, self.store, parallel=parallel, **settings), self._store_setup()
         setup.apply(self.queues, served)
         for name, task in self._declarations.items():
+            self._signature(task).publish(is_worker=True)
             worker.handles(name)(
                 TaskHandler(
-                    task, self._limits.values(), setup.attempts(task), setup.max_attempts, runtime
+                    task,
+                    self._limits.values(),
+                    setup.attempts(task),
+                    setup.max_attempts,
+                    runtime,
+                    self._signature(task),
                 ).handle
             )
         return worker
@@ -461,6 +472,11 @@ class App:
         return StoreSetup(
             self.store, owner, self._settings, self._declarations.values(), self._limits.values()
         )
+
+    def _signature(self, task: Declaration) -> Signature:
+        if task not in self._signatures or self._signatures[task].store is not self.store:
+            self._signatures[task] = Signature(task, self.store, self._connection.runtime)
+        return self._signatures[task]
 
     def _check_background_workers(self) -> None:
         for thread in self._background:

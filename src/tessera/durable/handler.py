@@ -27,6 +27,7 @@ from tessera.durable.interception import interceptor
 from tessera.durable.journal import Journal
 from tessera.durable.pauses import Limit, leaves, release_for
 from tessera.durable.run import run_async, run_sync
+from tessera.durable.signatures import Signature, UnfamiliarInput
 from tessera.durable.stored import results
 from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit
 from tessera.worker.outcomes import Suspend
@@ -42,6 +43,7 @@ class TaskHandler:
         attempts: dict[str, int],
         max_attempts: dict[str, int],
         runtime: Runtime,
+        signature: Signature,
     ) -> None:
         """Create a handler for the declared `task`.
 
@@ -49,7 +51,7 @@ class TaskHandler:
         queue, the queue's `max_attempts` applies.
         """
         self._task, self._limits, self._attempts, self._runtime = task, limits, attempts, runtime
-        self._allowed = max_attempts | attempts
+        self._allowed, self._signature = max_attempts | attempts, signature
         self.handle = self._handle_async if task.parameters.is_async else self._handle_sync
 
     def policy(self, lease: models.Lease) -> Policy:
@@ -57,39 +59,55 @@ class TaskHandler:
         task = self._task
         return Policy(task.on_change, partial(self._will_retry, lease), task.function, task.parameters.brief)
 
-    def call(self, context: TaskContext | SyncTaskContext) -> Any:
-        """Call the task function with its current arguments. Raise `Failed` if they are invalid."""
+    def call(self, context: TaskContext | SyncTaskContext, *, may_leave: bool = False) -> Any:
+        """Call the task function with its current arguments. Raise `Failed` if they are invalid.
+
+        With `may_leave`, raise `UnfamiliarInput` instead, also if they have unknown fields.
+        """
         continuation, test = context._execution.history.continuation, interceptor.get()
         call = self._task.parameters.call if test is None else partial(test.call_task, self._task)
+        brief = _copy(context.lease.brief) if continuation is None else continuation.output
         try:
-            arguments = self._task.parameters.arguments(
-                _copy(context.lease.brief) if continuation is None else continuation.output
-            )
+            arguments = self._task.parameters.arguments(brief)
         except InvalidValue as error:
+            if may_leave:
+                context._execution.interrupt(UnfamiliarInput(error))
             raise Failed(f"invalid arguments for {self._task.name}: {error}", retry=False) from None
+        if may_leave and (ignored := self._signature.ignored(brief, arguments)):
+            context._execution.interrupt(UnfamiliarInput(ignored))
         return call(arguments, context)
 
-    async def _handle_async(self, lease: models.Lease, context: Context) -> Any:
+    async def _handle_async(self, lease: models.Lease, context: Context, may_leave: bool = True) -> Any:
         self._check_attempts(lease)
         try:
-            result = await run_async(self.call, context, self.policy(lease))
+            result = await run_async(partial(self.call, may_leave=may_leave), context, self.policy(lease))
+        except UnfamiliarInput as error:
+            result = error
         except Exception as error:
             if (release := self._after_error(context.lease, error)) is None:
                 raise
             return release
+        if isinstance(result, UnfamiliarInput):
+            release = await asyncio.to_thread(self._signature.release, lease, *result.args)
+            return release or await self._handle_async(lease, context, may_leave=False)
         output, exact = self._output(result)
         if exact is not None:
             await _save_exact(context, exact)
         return output
 
-    def _handle_sync(self, lease: models.Lease, context: Context) -> Any:
+    def _handle_sync(self, lease: models.Lease, context: Context, may_leave: bool = True) -> Any:
         self._check_attempts(lease)
         try:
-            result = run_sync(self.call, context, self.policy(lease))
+            result = run_sync(partial(self.call, may_leave=may_leave), context, self.policy(lease))
+        except UnfamiliarInput as error:
+            result = error
         except Exception as error:
             if (release := self._after_error(context.lease, error)) is None:
                 raise
             return release
+        if isinstance(result, UnfamiliarInput):
+            release = self._signature.release(lease, *result.args)
+            return release or self._handle_sync(lease, context, may_leave=False)
         output, exact = self._output(result)
         if exact is not None:
             asyncio.run_coroutine_threadsafe(_save_exact(context, exact), context.loop).result()

@@ -76,6 +76,15 @@ class Parameters:
         self.check()
         return values.decode(brief, self._shapes[0])
 
+    def schema(self) -> dict[str, Any]:
+        """Return a JSON Schema of the task's input. A parameter whose type has no schema accepts anything."""
+        fields = self._shapes[0].fields
+        properties: dict[str, Any] = {field.name: {} for field in fields}
+        for field in fields:
+            with suppress(Exception):  # a custom Pydantic type can raise anything
+                properties[field.name] = field.shape.schema(())
+        return {"properties": properties, "required": [field.name for field in fields if field.required]}
+
     def are_same(self, first: Any, second: Any) -> bool:
         """Return True if two JSON task inputs give equal arguments once defaults are filled in."""
         if values.fingerprint(first)[0] == values.fingerprint(second)[0]:

@@ -366,6 +366,7 @@ class Task(Generic[P, R]):
             f"use context.enqueue({self.name}, ...), or context.call to wait for the result: "
             f"{self.name}.enqueue() in a task would add the task again on every replay"
         )
+        self._app._signature(self._declaration).publish(is_worker=False)
         task_ids: list[str] = []
         for batch in _batches(specs):
             try:

@@ -1,0 +1,151 @@
+"""Leave a task to a newer worker if its input was written for a newer version of its function.
+
+An unknown field can be new, removed or misspelled, and the input does not say which. So each process that
+enqueues or runs a task function notes its signature in a record, which lists the versions in the order in
+which they appeared. Only input that a later version may understand is left alone.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from tessera import models
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError, VersionConflict
+from tessera.core.limits import SECOND_US
+from tessera.core.plain_json import InvalidValue, plain_json
+from tessera.core.runtime import Runtime
+from tessera.durable.declaration import Declaration
+from tessera.durable.inputs import Inputs
+from tessera.library import Tessera
+from tessera.worker import Release
+
+RECORD_STORE: Final = "app-signatures"
+DEPLOYMENT_US_MAX: Final = 24 * 3_600 * SECOND_US  # after this, the newer version counts as rolled back
+VERSIONS_MAX: Final = 10
+DELAY_SECONDS_MAX: Final = 60
+BLIND_ATTEMPTS_MAX: Final = 8  # about four minutes, for a worker whose API key cannot read records
+
+log = logging.getLogger("tessera")
+
+
+class UnfamiliarInput(Exception):
+    """Ends a run before the function starts. Its argument is the `problem` for `Signature.release`."""
+
+
+class Version(msgspec.Struct, frozen=True):
+    """One version of a task function's parameters. `names` includes their fields at any depth."""
+
+    digest: str
+    names: list[str]
+    since_us: int
+
+
+class Signature:
+    """This process's version of a task function's parameters, in one store."""
+
+    def __init__(self, task: Declaration, store: Tessera, runtime: Runtime) -> None:
+        self._task, self.store, self._runtime = task, store, runtime
+        parts = sorted(_parts(task.parameters.schema()))
+        self._digest = Inputs.of_data(parts).digest
+        self._names = [text for _, keyword, text in parts if keyword == "name"]
+        self._is_published = False
+        self._extra: set[str] = set()  # fields for which no newer worker came
+        self._warned: set[str] = set()
+
+    def publish(self, *, is_worker: bool) -> None:
+        """Add this version to the record. A worker that starts long after a newer version replaces it."""
+        if is_worker or not self._is_published:
+            self._write(is_worker)
+            self._is_published = True
+
+    def _write(self, is_worker: bool) -> None:
+        with suppress(Forbidden, ScopeDenied):
+            while True:
+                versions, revision = self._read()
+                others = [each for each in versions if each.digest != self._digest]
+                is_known = others != versions
+                if is_known and (
+                    not is_worker or versions[-1].digest == self._digest or self._newer(versions)
+                ):
+                    return
+                versions = [*others, Version(self._digest, self._names, self._runtime.now_us())]
+                with suppress(VersionConflict):  # another process is starting too
+                    value = msgspec.to_builtins(versions[-VERSIONS_MAX:])
+                    self.store.put_record(RECORD_STORE, self._task.schedule_name, value, revision)
+                    return
+
+    def ignored(self, brief: Any, arguments: dict[str, Any]) -> set[str]:
+        """Return the names of the fields in `brief` that were dropped when it was decoded to `arguments`."""
+        if len(self._names) > len(self._task.parameters.signature.parameters):
+            with suppress(InvalidValue):
+                if dropped := set(_dropped(brief, plain_json(arguments))):
+                    return dropped.intersection(_dropped(brief, plain_json(arguments, aliases=False)))
+        return set()
+
+    def release(self, lease: models.Lease, problem: InvalidValue | set[str]) -> Release | None:
+        """Return a `Release` if a newer version may understand invalid input, or its ignored fields."""
+        is_invalid = isinstance(problem, InvalidValue)
+        names = set() if isinstance(problem, InvalidValue) else problem
+        try:
+            added = [Counter(each.names) - Counter(self._names) for each in self._newer(self._read()[0])]
+            should_wait = any(is_invalid or names & each.keys() for each in added)
+        except TesseraError:
+            should_wait = lease.attempts <= BLIND_ATTEMPTS_MAX and (is_invalid or not names <= self._extra)
+        cause = str(problem) if is_invalid else f"unknown fields: {', '.join(sorted(names))}"[:200]
+        if should_wait:
+            reason = f"left for a worker with a newer version of {self._task.name} ({cause})"
+            self._warn_once(lease, f"{reason}. Start one, or correct the input with `tessera edit`")
+            return Release(delay_seconds=min(2 ** min(lease.attempts, 10), DELAY_SECONDS_MAX), reason=reason)
+        if not is_invalid:
+            self._extra |= names
+            self._warn_once(lease, f"{self._task.name} ignores part of its input ({cause})")
+        return None
+
+    def _warn_once(self, lease: models.Lease, text: str) -> None:
+        if text not in self._warned:
+            self._warned.add(text)
+            log.warning("%s: %s", lease.task_id, text)
+
+    def _newer(self, versions: list[Version]) -> list[Version]:
+        start = next((index + 1 for index, each in enumerate(versions) if each.digest == self._digest), 0)
+        return [
+            each for each in versions[start:] if self._runtime.now_us() < each.since_us + DEPLOYMENT_US_MAX
+        ]
+
+    def _read(self) -> tuple[list[Version], int | None]:
+        revision = None
+        with suppress(NotFound, msgspec.ValidationError):  # the next write repairs a record edited by hand
+            record = self.store.get_record(RECORD_STORE, self._task.schedule_name)
+            revision = record.version
+            return msgspec.convert(record.value, list[Version]), revision
+        return [], revision
+
+
+def _parts(schema: Any, path: str = "") -> Iterator[tuple[str, str, str]]:
+    """Yield the names, types and choices in a JSON Schema, without its descriptions and defaults."""
+    for each in schema if isinstance(schema, list) else ():
+        yield from _parts(each, path)
+    for keyword, part in schema.items() if isinstance(schema, dict) else ():
+        if keyword == "properties":
+            for name, member in part.items():
+                yield path, "name", name
+                yield from _parts(member, f"{path}.{name}")
+        elif keyword in ("type", "enum", "const", "required"):
+            yield from ((path, keyword, str(item)) for item in (part if isinstance(part, list) else [part]))
+        elif keyword in ("items", "prefixItems", "anyOf", "oneOf", "allOf", "additionalProperties"):
+            yield from _parts(part, path)
+
+
+def _dropped(given: Any, kept: Any) -> Iterator[str]:
+    if isinstance(given, dict) and isinstance(kept, dict) and given != kept:
+        for key, item in given.items():
+            yield from _dropped(item, kept[key]) if key in kept else [key]
+    elif isinstance(given, list) and isinstance(kept, list):
+        for pair in zip(given, kept, strict=False):
+            yield from _dropped(*pair)
