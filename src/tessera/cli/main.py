@@ -69,6 +69,7 @@ COMMANDS: Final[Headings] = {
     },
     "Workers": {
         "work": ("workers.work", "Run a command or Python app for each task."),
+        "replay": ("workers.replay", "Check unfinished Python tasks against new code."),
         "claim": ("leases.commands", "Take the next task and lease (reserve) it for a while."),
         "heartbeat": ("leases.commands", "Extend a task's lease and report progress."),
         "heartbeat-batch": ("tasks.batches", "Extend the leases of many tasks."),

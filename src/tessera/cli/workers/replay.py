@@ -1,0 +1,137 @@
+"""`tessera replay`: check a store's unfinished tasks against an app's code."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, redirect_stdout
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from click.core import ParameterSource
+
+from tessera.cli.common import options
+
+if TYPE_CHECKING:
+    from tessera.durable import App
+    from tessera.durable.dry_run import Problem
+    from tessera.library import Tessera
+
+TASKS_PER_PROGRESS_LINE: Final = 500
+TASKS_SHOWN_PER_REASON_MAX: Final = 10
+
+
+@click.command()
+@click.argument("address", metavar="MODULE:APP")
+@click.option(
+    "--queue", "queues", multiple=True, metavar="NAME", help="Check this queue. Default: all of the app's."
+)
+@click.option(
+    "--timeout",
+    type=options.Seconds(min=0, min_open=True),
+    default=30,
+    show_default=True,
+    help="The time limit for each task.",
+)
+@options.prints
+@options.key_file
+@options.takes_url
+def replay(
+    url: str, emit: Any, address: str, queues: tuple[str, ...], timeout: float, key_file: str | None
+) -> None:
+    """Replay unfinished tasks against an app's code, and list those that would break.
+
+    Run this before a deployment. No step runs and nothing is written to the store, but the code between the
+    recorded steps does run. For a task without recorded steps, only its name and input are checked.
+
+    Uses the app's own store unless you pass --store. Exits with 1 if a task would break or could not be
+    checked.
+
+    \b
+    Example:
+      tessera replay pipeline:app
+      tessera replay pipeline:app --json
+    """
+    from tessera.cli.workers.app_loading import load_app
+
+    ctx = click.get_current_context()
+    is_given = ctx.get_parameter_source("url") is ParameterSource.COMMANDLINE or ctx.find_root().params.get(
+        "store"
+    )
+    if is_given:  # for code that opens the default store itself
+        os.environ["TESSERA_STORE"] = url
+    with redirect_stdout(sys.stderr):  # the app may print
+        app = load_app(address)
+        where, key = (url, None) if is_given else (app._connection.given, app._connection.key)
+        with _read_only(where, options.read_key(key_file) if key_file else key) as store, app.using(store):
+            total, problems = _check(app, queues, timeout)
+    if options.wants_json():
+        emit({"tasks": total, "problems": problems})
+    else:
+        _show(total, problems)
+    if problems:
+        raise click.exceptions.Exit(1)
+
+
+@contextmanager
+def _read_only(where: Any, key: str | None) -> Iterator[Tessera]:
+    from tessera.app import existing, open
+    from tessera.core.runtime import real_runtime
+    from tessera.core.store_urls import is_d1, is_service, resolve_store_url
+    from tessera.durable.dry_run import ReadOnlyTransport
+    from tessera.library import Tessera
+
+    def refuse_upgrade(point: str) -> None:
+        if point == "migrate.written" and not is_d1(url):  # only D1 has committed by then
+            raise click.ClickException(
+                "the store is empty or belongs to an older version of Tessera, and this command does not "
+                "upgrade it. Restore a backup to another place, upgrade that copy by running `tessera status "
+                "--store COPY`, and pass it as --store"
+            )
+
+    if isinstance(where, Tessera):
+        yield Tessera(ReadOnlyTransport((where.as_key(key) if key else where).door))
+        return
+    if not is_service(url := resolve_store_url(where)):
+        existing(url)
+    with open(url, key=key, runtime=replace(real_runtime(), reach=refuse_upgrade)) as store:
+        yield Tessera(ReadOnlyTransport(store.door))
+
+
+def _check(app: App, queues: tuple[str, ...], timeout: float) -> tuple[int, list[Problem]]:
+    from tessera.durable.dry_run import DryRun, unfinished
+
+    try:
+        for declared in app._declarations.values():
+            declared.parameters.check()
+    except TypeError as error:
+        raise click.ClickException(str(error)) from error
+    tasks = unfinished(
+        app.store, queues or [each.name for each in app.store.queues() if each.name in app.queues]
+    )
+    problems = []
+    with closing(DryRun(app, timeout)) as run:
+        for number, task in enumerate(tasks, 1):
+            if problem := run.check(task):
+                problems.append(problem)
+            if number % TASKS_PER_PROGRESS_LINE == 0:
+                options.hint(f"Checked {number:,} of {len(tasks):,} tasks")
+    return len(tasks), problems
+
+
+def _show(total: int, problems: list[Problem]) -> None:
+    from tessera.cli.common.text_layout import Text, write
+
+    groups: dict[str, list[Problem]] = {}
+    for each in problems:
+        groups.setdefault(f"{each.kind}: {each.reason}", []).append(each)
+    for heading, group in groups.items():
+        lines = [f"{each.title} ({each.task_id})" for each in group[:TASKS_SHOWN_PER_REASON_MAX]]
+        if more := len(group) - len(lines):
+            lines.append(f"and {more:,} more, which --json lists")
+        write(Text("\n  ".join([heading, *lines, f"Next: {group[0].next_step}\n"])))
+    unchecked = sum(each.code == "not_checked" for each in problems)
+    summary = f"{len(problems) - unchecked:,} of {total:,} unfinished tasks would break."
+    click.echo(summary + (f" {unchecked:,} could not be checked." if unchecked else ""))

@@ -1,0 +1,217 @@
+"""Replay unfinished tasks against an app's code, without running steps or writing to the store."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, BinaryIO, Final
+
+from msgspec import Struct, structs
+
+from tessera import models
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.core.plain_json import InvalidValue
+from tessera.durable.app import App
+from tessera.durable.declaration import Declaration
+from tessera.durable.errors import CodeChanged, Suspended
+from tessera.durable.handler import TaskHandler
+from tessera.durable.run import run_async, run_sync
+from tessera.library import Door, Tessera
+from tessera.surface import SURFACE
+from tessera.worker import Context
+from tessera.worker.batches import HeartbeatBatcher
+from tessera.worker.held_lease import HeldLease, Link
+from tessera.worker.lease_clock import StoreClock
+from tessera.worker.shared_timer import SharedTimer
+from tessera.worker.store_access import async_view
+
+TIMEOUTS_PER_FUNCTION_MAX: Final = 3
+_UNFINISHED: Final = ("ready", "leased", "waiting")
+_NEXT_STEPS: Final = {
+    "unknown_task": "Keep the old name with @app.task(name=...), or cancel the task.",
+    "invalid_input": "Give new parameters and fields a default, or correct the input with `tessera edit`.",
+    "code_changed": "Guard the change with context.patched(...), or declare the task with reuse_changed=True "
+    "or rerun_changed=True.",
+    "error": "Make the function accept the recorded results, or let the task finish before you deploy.",
+    "not_checked": "Move slow work and writes into steps, or raise --timeout.",
+}
+
+
+class Problem(Struct, frozen=True):
+    """Why a task would break, or could not be checked."""
+
+    task_id: str
+    title: str
+    kind: str
+    code: str
+    reason: str
+    next_step: str
+
+
+class WriteRefused(Exception):
+    """The task function tried to change the store during a dry run."""
+
+
+class ReadOnlyTransport:
+    """A transport that passes on reads and refuses everything else."""
+
+    def __init__(self, transport: Door) -> None:
+        self._transport = transport
+        self.runtime = getattr(transport, "runtime", None)
+
+    def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
+        """Run a read-only operation, or raise `WriteRefused`."""
+        if not SURFACE[verb].reads:
+            raise WriteRefused(f"the function calls `{verb}` outside a step, and a dry run cannot write")
+        return self._transport.call(verb, ask, body)
+
+    def as_key(self, secret: str) -> Door:
+        """Return a read-only transport that authenticates with an API key."""
+        return ReadOnlyTransport(self._transport.as_key(secret))
+
+    def close(self) -> None:
+        """Leave the store open for its owner."""
+
+
+def unfinished(store: Tessera, queues: Iterable[str]) -> list[models.FoundTask]:
+    """Return the tasks in `queues` that are ready, running or waiting."""
+    found: dict[str, models.FoundTask] = {}
+    for queue in queues:
+        for state in (*_UNFINISHED, "ready"):  # a waiting task may have become ready meanwhile
+            after = None
+            while True:
+                page = store.find_tasks(queue=queue, state=state, sort="oldest", limit=PAGE_MAX, after=after)
+                found |= {task.task_id: task for task in page.tasks}
+                if (after := page.next) is None:
+                    break
+    return list(found.values())
+
+
+class DryRun:
+    """Checks tasks one at a time. The app must be using a store with a `ReadOnlyTransport`.
+
+    Task functions run in daemon threads, so that one that hangs can be left behind.
+    """
+
+    def __init__(self, app: App, timeout_seconds: float) -> None:
+        self._app, self._store, self._seconds = app, app.store, timeout_seconds
+        self._runtime = app._connection.runtime
+        self._timeouts: Counter[str] = Counter()
+        self._start_loop()
+
+    def check(self, task: models.FoundTask) -> Problem | None:
+        """Return the problem that a worker with this code would have with a task, if any."""
+        with suppress(NotFound):  # it has ended and was removed
+            view = self._store.task(task.task_id)
+            if view.state in _UNFINISHED and (found := self._find_problem(view)):
+                return Problem(task.task_id, task.title, task.kind, *found, _NEXT_STEPS[found[0]])
+        return None
+
+    def close(self) -> None:
+        """Stop the event loop, once no task function blocks it."""
+        self._loop.call_soon_threadsafe(self._closed.set)
+
+    def _start_loop(self) -> None:
+        async def serve(closed: asyncio.Event) -> None:
+            store, _ = async_view(self._store)
+            started.set_result((asyncio.get_running_loop(), store))
+            await closed.wait()
+            await store.close()
+
+        started: Future[Any] = Future()
+        self._closed = asyncio.Event()
+        _in_thread(asyncio.run, serve(self._closed))
+        self._loop, self._async_store = started.result()
+
+    def _find_problem(self, view: models.TaskView) -> tuple[str, str] | None:
+        if (task := self._app._declarations.get(view.kind)) is None:
+            return "unknown_task", f"the app has no task named {view.kind}"
+        if not self._store.steps(view.task_id, limit=1).steps:
+            try:
+                task.parameters.arguments(view.brief)
+            except InvalidValue as error:
+                return "invalid_input", f"invalid arguments for {task.name}: {error}"
+            return None
+        if self._timeouts[task.name] >= TIMEOUTS_PER_FUNCTION_MAX:
+            return "not_checked", f"skipped, because other replays of {task.name} did not end"
+        replay = asyncio.run_coroutine_threadsafe(self._replay(task, self._lease(view)), self._loop)
+        try:
+            return _explain(replay.result(self._seconds), view)
+        except TimeoutError:
+            self._timeouts[task.name] += 1
+            self.close()
+            self._start_loop()
+            return "not_checked", f"the replay did not end within {self._seconds:g} s"
+
+    async def _replay(self, task: Declaration, lease: models.Lease) -> BaseException | None:
+        clock, batcher = StoreClock(), HeartbeatBatcher(self._async_store)
+        clock.observe(self._runtime.elapsed_us(), lease.claimed_at)
+        link = Link(self._async_store, batcher, batcher, self._runtime, clock, SharedTimer())
+        context = Context(self._store, HeldLease(link, lease))
+        handler = TaskHandler(task, (), {}, {}, self._runtime, self._app._signature(task))
+        policy = replace(handler.policy(lease), is_dry_run=True)
+        try:
+            if task.parameters.is_async:
+                await run_async(handler.call, context, policy)
+            else:
+                await asyncio.wrap_future(_in_thread(run_sync, handler.call, context, policy))
+        except (Exception, Suspended, SystemExit) as error:
+            return error
+        return None
+
+    def _lease(self, view: models.TaskView) -> models.Lease:
+        """Return a lease like the task's next one, with a fencing token that is never valid."""
+        fields = {k: v for k, v in structs.asdict(view).items() if k in models.Lease.__struct_fields__}
+        fields |= dict.fromkeys(("claimed_at", "expires_at", "hard_expires_at"), view.updated_at)
+        fields |= {"worker": "replay", "fencing_token": 0, "attempts": view.attempts + 1}
+        return models.Lease(**fields, heartbeat_seconds=1, inputs=self._answers(view) if view.parks else [])
+
+    def _answers(self, view: models.TaskView) -> list[models.Input]:
+        """Return the answers to a task's parks, including those that it has inherited from a requeue."""
+        answers: dict[int, models.Input] = {}
+        with suppress(NotFound):
+            if view.requeued_from:
+                answers = {each.park: each for each in self._answers(self._store.task(view.requeued_from))}
+        after = None
+        while True:
+            page = self._store.questions(view.task_id, limit=PAGE_MAX, after=after)
+            for each in page.questions:
+                answers.pop(each.park or 0, None)
+                if each.park and (each.timed_out or each.answered_at):
+                    answer: Any = {"timed_out": True} if each.timed_out else each.answer
+                    answers[each.park] = models.Input(each.park, answer, each.answered_at or each.asked_at)
+            if (after := page.next) is None:
+                return list(answers.values())
+
+
+def _explain(error: BaseException | None, view: models.TaskView) -> tuple[str, str] | None:
+    if isinstance(error, CodeChanged):
+        return "code_changed", error.difference
+    if isinstance(error, WriteRefused):
+        return "not_checked", str(error)
+    if str(error).startswith(f"invalid arguments for {view.kind}: "):
+        return "invalid_input", str(error)
+    text = f"{type(error).__name__}: {error}"
+    # A task that is being retried after the same error is not broken by this code.
+    if error is None or isinstance(error, Suspended) or view.last_error in (text, str(error)):
+        return None
+    return "error", f"the function raises {text}"
+
+
+def _in_thread(function: Callable[..., Any], *args: Any) -> Future[Any]:
+    def run() -> None:
+        try:
+            future.set_result(function(*args))
+        except BaseException as error:  # raised in the caller
+            future.set_exception(error)
+
+    future: Future[Any] = Future()
+    future.set_running_or_notify_cancel()
+    threading.Thread(target=run, daemon=True).start()
+    return future
