@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 import os
 import shlex
@@ -33,7 +34,6 @@ from tessera.durable.task import Task
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import Worker
-from tessera.worker.attempt import is_async
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -244,7 +244,11 @@ class App:
         options.check_request(
             models.DefineSharedLimit, where, resource=resource, at_once=at_once, per_minute=per_minute
         )
-        if callable(pause_on) and not isinstance(pause_on, type) and not is_async(pause_on):
+        if (
+            callable(pause_on)
+            and not isinstance(pause_on, type)
+            and not inspect.iscoroutinefunction(pause_on)
+        ):
             limit = Limit(resource, at_once, per_minute, (), seconds, pause_on)
         else:
             limit = Limit(resource, at_once, per_minute, exception_classes(pause_on, "pause_on"), seconds)

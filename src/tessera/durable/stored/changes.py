@@ -102,7 +102,9 @@ def check_names(data: Any, value: Any) -> None:
         given = {*found, *getattr(value, "__pydantic_fields_set__", ())}
         tag = getattr(getattr(kind, "__struct_config__", None), "tag_field", None)
         gained = [name for name in fields if name not in given and fields[name].key]
-        _reject_rename(kind, data.keys() - {*names, tag}, gained)
+        if gained and (lost := data.keys() - {*names, tag}):
+            serializers = getattr(getattr(kind, "__pydantic_decorators__", None), "model_serializers", None)
+            _reject_rename(kind, () if serializers else lost, gained)  # a serializer chooses its own keys
         pairs = [(item, getattr(value, name, None)) for name, item in found.items()]
     elif isinstance(value, Mapping):
         pairs = [(data.get(str(key)), item) for key, item in value.items()]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from math import isfinite
 from typing import Any
 
 import msgspec
@@ -33,10 +34,12 @@ def dump(value: Any, hint: Any = Any, *, private: bool = False) -> tuple[Any, An
     Raises:
         InvalidValue: The value cannot be stored.
     """
-    kind = type(value)
-    is_simple = value is None or (kind is str and value.isascii()) or (kind is int and abs(value) < 1 << 63)
-    if is_simple and (hint is Any or hint is kind) and not private:
-        return value, None, value
+    try:
+        if not private and _is_plain(value) and (hint is type(value) or changes.has_type(value, hint)):
+            text = msgspec.json.encode(value)
+            return msgspec.json.decode(text), None, msgspec.json.decode(text)
+    except (ValueError, RecursionError):
+        pass  # the writer deals with lone surrogates, huge integers and cycles
     with _as_invalid_value():
         writer = Writer(private=private)
         output, root = writer.write(value)
@@ -64,6 +67,15 @@ def load(output: Any, types: Any, hint: Any = Any) -> Any:
     with _as_invalid_value():
         value = Reader(types["rows"], {}).read(output, types["root"], hint)
         return changes.adapted(value, hint) if types["annotated"] else value
+
+
+def _is_plain(value: Any) -> bool:
+    kind = type(value)
+    if kind is dict:
+        return set(map(type, value)) <= {str} and all(map(_is_plain, value.values()))
+    if kind is list:
+        return all(map(_is_plain, value))
+    return isfinite(value) if kind is float else kind is str or kind is int or kind is bool or value is None
 
 
 @contextmanager

@@ -78,7 +78,7 @@ def _as_text(kind: type) -> Codec:
 def _with_zone(kind: type[datetime | time]) -> Codec:
     def encode(value: Any) -> tuple[Any, ...]:
         zone = value.tzinfo
-        names = zone.__getinitargs__()[1:] if isinstance(zone, timezone) else ()
+        names = value.tzinfo.__reduce__()[1][1:] if isinstance(zone, timezone) else ()
         text = value.isoformat()
         text = text[:-6] + "Z" if text.endswith("+00:00") else text
         return text, value.fold, getattr(zone, "key", None), *names

@@ -43,12 +43,12 @@ def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[st
     with suppress(Exception):
         description["members"] = [describe_error(member, outer) for member in members]
         description["state"] = dict.fromkeys(gaps.gaps_of(kind)) | {
-            name: None if is_credential(f"_{name}", value) and name != "key" else _describe(value, outer)
+            name: None if is_credential(name, value) else _describe(value, outer)
             for name, value in _attributes(error).items()
         }
         if isinstance(error, BaseExceptionGroup):
             description["title"] = text_of(Exception(error.message))
-        else:
+        elif "args" not in description["state"]:
             description["arguments"] = [_describe(value, outer) for value in error.args]
         description["cause"] = None if error.__cause__ is None else _describe(error.__cause__, outer)
         description["validation"] = validation_errors.describe(error)
@@ -124,8 +124,8 @@ def _candidates(names: list[list[str]]) -> Iterator[type[Exception]]:
     """Yield the exception classes with the given modules and names, the latest definitions first."""
     for module, name in names:
         classes.import_owner(module, name)
-        named = [kind for kind in _subclasses(Exception) if kind.__qualname__ == name]
-        for kind in sorted(named[::-1], key=lambda kind: kind.__module__ != module):
+        named = [kind for kind in _subclasses(Exception) if kind.__qualname__ == name][::-1]
+        for kind in sorted(named, key=lambda kind: kind.__module__ != module):
             if kind.__module__ == module or module in MAIN_MODULES or kind.__module__ in MAIN_MODULES:
                 yield kind
 
@@ -143,7 +143,8 @@ def _create(
             error = OSError.__new__(kind)
         else:
             error = create(kind, title, list(map(rebuild_error, description["members"])))
-    BaseException.__init__(error, *(error.args or (title,) if arguments is None else arguments))
+    if not isinstance(error, BaseExceptionGroup):
+        BaseException.__init__(error, *([title] if arguments is None else arguments))
     for name, value in state.items():
         if isinstance(getattr(kind, name, None), MemberDescriptorType):
             with suppress(AttributeError):  # it is read-only

@@ -6,7 +6,7 @@ import dataclasses
 import inspect
 import re
 import zlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from copy import deepcopy
 from functools import lru_cache, partial
@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from tessera.core.plain_json import fields_of
 from tessera.durable.hints import evaluate
 
 _VOLATILE: Final = re.compile(r"0x\w+|[\w<>]+\.")  # addresses and module names
@@ -103,6 +104,17 @@ def state_of(value: Any) -> dict[str, Any]:
     state = {name: getattr(value, name) for name in declared(kind) or () if hasattr(value, name)}
     others = getattr(value, "__dict__", {})
     return state | {name: others[name] for name in others if name not in state and name != "__orig_class__"}
+
+
+def within(value: Any) -> Iterator[Any]:
+    """Yield the objects with declared fields in a value, in an order that is the same for equal values."""
+    if (members := fields_of(value)) is not None:
+        yield value
+        value = members
+    if isinstance(value, dict):
+        value = [value[key] for key in sorted(value, key=str)]
+    for item in value if isinstance(value, list | tuple) else ():
+        yield from within(item)
 
 
 def build(kind: Any, state: dict[str, Any], extra: dict[str, Any], explicit: Iterable[str]) -> Any:

@@ -17,7 +17,6 @@ from typing import Any, TypeVar, is_typeddict
 import msgspec
 
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import values
 from tessera.durable.stored import changes, classes, custom, objects
 from tessera.durable.stored.writer import BASES
 
@@ -103,14 +102,16 @@ class Reader:
             base.__init__(value, content)
         return value
 
-    def _read_validated(self, data: Any, hint: Any, number: int, row: int, explicit: list[str]) -> Any:
+    def _read_validated(self, data: Any, hint: Any, number: int, row: int, *notes: Any) -> Any:
         if not number and hint is Any:
             raise InvalidValue("the function's return annotation is needed to rebuild it. Restore it")
         kind = self._class(number, hint) if number else hint
-        convert = changes.validated if self._changed.get(number) else values.from_json
-        value = convert(self.read(data, row), kind)
-        if objects.is_model(type(value)):
-            value.__pydantic_fields_set__.intersection_update(explicit)
+        value = changes.validated(self.read(data, row), kind)
+        if len(parts := list(objects.within(value))) == len(notes):  # a deployment may have added a part
+            for part, (explicit, *attributes) in zip(parts, notes, strict=True):
+                getattr(part, "__pydantic_fields_set__", set()).intersection_update(explicit)
+                for name, aside in attributes:
+                    vars(part)[name] = self.read(None, aside)
         return value
 
     def _read_object(self, data: Any, hint: Any, number: int, *details: Any) -> Any:

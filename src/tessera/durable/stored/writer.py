@@ -28,7 +28,7 @@ Written = tuple[Any, int]  # JSON, and the number of its row
 CIRCULAR: Final = "nested too deeply, or contains a circular reference"
 _INTEGER_BITS_MAX: Final = 14_000  # Python refuses to parse more than 4,300 digits
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
-BASES: Final[dict[type, Any]] = {
+BASES: Final[dict[Any, Any]] = {
     **{str: str.__str__, int: int.__int__, float: float.__float__},
     **{kind: kind for kind in (bytes, list, tuple, set, frozenset, dict)},
 }
@@ -56,7 +56,8 @@ class Writer:
         """Return a value's JSON and row number, or raise `InvalidValue`."""
         kind = type(value)
         if kind is str:
-            value = without_url_credentials(value) if self._private else value
+            if self._private and (redacted := without_url_credentials(value)) != value:
+                value, self.omissions = redacted, self.omissions + 1
             if value.isascii() or not _SURROGATE.search(value):
                 return value, 0
             codes = map(ord, re.findall("[\ud800-\udfff\ufffd]", value))
@@ -162,12 +163,22 @@ class Writer:
         with suppress(InvalidValue, NameError):
             plain = values.round_trip(value, shape_of(hint))[0]
             data, row = self.write(plain)
-            explicit = tuple(sorted(getattr(value, "__pydantic_fields_set__", ())))
             if data == plain:
+                number = self._class(hint) if hint is type(value) else 0
                 return data, self.row(
-                    "validated", self._class(hint) if hint is type(value) else 0, row, explicit
+                    "validated", number, row, *map(self._unvalidated, objects.within(value))
                 )
         return None
+
+    def _unvalidated(self, value: Any) -> tuple[Any, ...]:
+        """Return what validation does not restore: an object's explicit fields and other attributes."""
+        kind: Any = type(value)
+        attributes = []
+        for name, item in objects.state_of(value).items():
+            if not objects.is_model(kind) and name not in (objects.declared(kind) or ()):
+                omissions, row = self.omissions, self._attribute(name, item)
+                attributes += [(name, row)] if omissions == self.omissions else []
+        return tuple(sorted(getattr(value, "__pydantic_fields_set__", ()))), *attributes
 
     def _undeclared(self, value: Any) -> Written:
         kind = type(value)
