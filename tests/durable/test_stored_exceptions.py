@@ -71,6 +71,7 @@ def test_an_http_error_as_a_cause():
 
     copy = replayed(replayed(error)).__cause__
 
+    assert str(copy) == str(error.__cause__)
     assert (copy.response.status_code, copy.response.json()) == (503, ["é"])
     assert (copy.response.headers["retry-after"], copy.request.url.path) == ("7", "/a")
     with pytest.raises(NotRecorded, match=r"Request\.headers"):
@@ -80,12 +81,14 @@ def test_an_http_error_as_a_cause():
 def test_a_missing_attribute_is_not_hidden_by_a_default():
     error = ValueError(threading.Lock())
     error.client, error.api_key = threading.Lock(), "hunter2"
+    error.settings, error.body = {"password": "hunter2"}, {"password": "is too short"}
 
     copy = replayed(replayed(error))
 
     assert traceback.format_exception(copy) == traceback.format_exception(error)
+    assert copy.body == error.body
     assert not hasattr(copy, "other")
-    for name in ("client", "api_key"):
+    for name in ("client", "api_key", "settings"):
         with pytest.raises(NotRecorded, match=f"ValueError.{name} was not recorded"):
             getattr(copy, name, None)
 

@@ -30,6 +30,7 @@ from tessera.durable import App, InvalidValue, hints, register_codec
 from tessera.durable.stored import custom
 from tessera.durable.stored.codec import dump, load
 from tessera.durable.stored.results import pack, unpack
+from tessera.durable.usage import Usage
 from tests.durable.test_values import (
     FAITHFUL,
     NOON,
@@ -205,6 +206,13 @@ def test_data_frames():
     for each in (frame, frame[:0], frame.set_index(["text", "grade"]), daily):
         pd.testing.assert_frame_equal(copies(each)[1], each, check_exact=True)
         pd.testing.assert_series_equal(copies(each["at"])[1], each["at"])
+
+
+def test_columns_are_not_mistaken_for_usage():
+    usage = Usage()
+    usage.complete_from(pd.DataFrame({"usage": [1, 2], "model": ["a", "b"]}))
+
+    assert not usage.fields
 
 
 def test_plain_json_has_no_types_and_nothing_is_shared():

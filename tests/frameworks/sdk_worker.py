@@ -7,6 +7,7 @@ import asyncio
 import inspect
 import sys
 from datetime import date
+from functools import cache
 
 from pydantic import BaseModel
 
@@ -21,13 +22,18 @@ LITELLM_MODELS = {
     "litellm_gemini": "gemini/gemini-2.5-flash",
 }
 app = tessera.App("unused.db", queue="sdks")
-clients = []  # Gemini's client closes its connections when it is collected
 originals = {}  # what each URL first returned or raised in this process
 
 
 class Person(BaseModel):
     name: str
     born: date
+
+
+@cache
+def connect(kind, url):
+    options = {"http_options": {"base_url": url}} if "genai" in kind.__module__ else {"base_url": url}
+    return kind(api_key=KEY, **options)
 
 
 def request(sdk, url, is_async, history):
@@ -43,21 +49,19 @@ def request(sdk, url, is_async, history):
     if sdk == "gemini":
         from google import genai
 
-        clients.append(client := genai.Client(api_key=KEY, http_options={"base_url": url}))
+        client = connect(genai.Client, url)
         config = {"response_mime_type": "application/json", "response_schema": Person} if structured else None
         models = client.aio.models if is_async else client.models
         return models.generate_content(model="gemini", contents=["Who?", *history], config=config)
     if sdk == "anthropic":
         import anthropic
 
-        api = (anthropic.AsyncAnthropic if is_async else anthropic.Anthropic)(
-            api_key=KEY, base_url=url
-        ).messages
+        api = connect(anthropic.AsyncAnthropic if is_async else anthropic.Anthropic, url).messages
         options, schema = {"messages": messages, "max_tokens": 99}, "output_format"
     else:
         import openai
 
-        client = (openai.AsyncOpenAI if is_async else openai.OpenAI)(api_key=KEY, base_url=url)
+        client = connect(openai.AsyncOpenAI if is_async else openai.OpenAI, url)
         api, options, schema = client.chat.completions, {"messages": messages}, "response_format"
         if sdk == "responses":
             api, options, schema = client.responses, {"input": messages}, "text_format"
@@ -153,10 +157,11 @@ async def converse(context, sdk: str, url: str, is_async: bool) -> list[dict]:
         await context.step("compare", without_steps, sdk, url, is_async, lambda: outcome),
     ]
     if not isinstance(outcome, Exception):
-        await context.step("continue", ask, sdk, url, is_async, history_after(sdk, outcome))
+        history = history_after(sdk, outcome)
+        await context.step("continue", ask, sdk, url, is_async, history)
     await context.approval("Continue in a new process?")
     if not isinstance(outcome, Exception):
-        await context.step("continue later", ask, sdk, url, is_async, history_after(sdk, outcome))
+        await context.step("continue later", ask, sdk, url, is_async, history)
     return seen
 
 

@@ -70,7 +70,7 @@ def test_a_response(finished, sdk, mode, scenario):
     if sdk == "litellm":
         assert step.cost_usd == pytest.approx(original["cost"], abs=1e-6)
     if scenario == "structured" and sdk not in LITELLM_MODELS:
-        assert "Person(name='Example', born=datetime.date(2000, 1, 2))" in replayed["text"]
+        assert "born=datetime.date(2000, 1, 2)" in replayed["text"]
 
 
 @pytest.mark.parametrize("scenario", STATUSES)

@@ -16,6 +16,7 @@ from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.hints import evaluate, underlying
 from tessera.durable.shape_builder import result_shape, shape_of
 from tessera.durable.shapes import Field, Record, Shape
+from tessera.durable.stored import results
 from tessera.worker.attempt import is_async
 
 _CONTEXT_CLASS: Final = re.compile(r"\b(Sync)?TaskContext\b")
@@ -108,16 +109,11 @@ class Parameters:
 
     def output(self, result: object) -> Any:
         """Validate a task function's result against its return type, and return it as JSON."""
-        self.check()
-        return _named("result", result, self._shapes[1])
+        return results.pack(self, result)[0]
 
     def result(self, output: Any) -> Any:
         """Validate a stored output, and convert it to the function's return type."""
-        self.check()
-        try:
-            return values.decode(output, self._shapes[1])
-        except InvalidValue as error:
-            raise error.inside("result") from None
+        return results.unpack(self, output, None)
 
     @cached_property
     def result_type(self) -> tuple[Any, Shape]:

@@ -74,9 +74,9 @@ class Usage:
         cost = _part(_part(response, "_hidden_params"), "response_cost")
         if isinstance(cost, float) and 0 < cost < math.inf:  # LiteLLM may report 0 for an unknown price
             self.fields.setdefault("cost_usd", float(cost))
-        model = _part(response, "model") or _part(response, "model_version")
-        if self.fields and isinstance(model, str) and model:
-            self.fields.setdefault("model", model[:MODEL_CHARS_MAX])
+        for model in (_part(response, "model"), _part(response, "model_version")):
+            if self.fields and isinstance(model, str) and model:
+                self.fields.setdefault("model", model[:MODEL_CHARS_MAX])
 
 
 def _uncounted_input(usage: object) -> int:

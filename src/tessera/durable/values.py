@@ -1,4 +1,4 @@
-"""Convert arguments and results to JSON and back, guided by their types.
+"""Convert task arguments and answers to JSON and back by validation. For results, see `stored/`.
 
 A value that silently comes back changed would make a replay differ from the first run. Every value is
 therefore decoded again as soon as it is encoded, and rejected unless the copy equals the original.
@@ -9,7 +9,7 @@ The copy may differ only in these ways:
 - A subclass of a plain type, such as dict, becomes that plain type.
 - A time zone becomes a fixed offset.
 - Pydantic treats every field as explicitly set.
-- Dict keys in a task's input and output are sorted.
+- Dict keys in a task's input are sorted.
 """
 
 from __future__ import annotations

@@ -27,7 +27,10 @@ def fits(value: Any, shape: shapes.Shape) -> bool:
             return any(fits(value, member) for member in shape.members)
         case shapes.Array():
             is_array = isinstance(value, Set if shape.build in (set, frozenset) else list | tuple | deque)
-            return is_array and all(fits(item, shape.item) for item in value)
+            return is_array and (
+                set(map(type, value)) == {getattr(shape.item, "hint", None)}
+                or all(fits(item, shape.item) for item in value)
+            )
         case shapes.Dictionary():
             return isinstance(value, Mapping) and all(
                 fits(key, shape.key) and fits(item, shape.item) for key, item in value.items()

@@ -16,6 +16,7 @@ from tessera.durable.stored import classes, codec, gaps, http_messages
 from tessera.durable.stored.credentials import is_credential, without_url_credentials
 
 _NESTING_LEVELS_MAX: Final = 6
+_RESPONSE_BODIES: Final = ("body", "details")  # what the server sent, so not the caller's credentials
 
 
 def text_of(error: BaseException) -> str:
@@ -29,7 +30,8 @@ def text_of(error: BaseException) -> str:
 def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[str, Any]:
     """Describe an exception as JSON: its classes, text, arguments, attributes and cause. Never raises.
 
-    `outer` holds the ids of the exceptions that contain this one.
+    Credentials in URLs are also removed from the message of `error` itself, so that the first run sees the
+    same text as a replay. `outer` holds the ids of the exceptions that contain this one.
     """
     outer, kind = (*outer, id(error)), type(error)
     members = error.exceptions if isinstance(error, BaseExceptionGroup) else ()
@@ -43,13 +45,15 @@ def describe_error(error: BaseException, outer: tuple[int, ...] = ()) -> dict[st
     with suppress(Exception):
         description["members"] = [describe_error(member, outer) for member in members]
         description["state"] = dict.fromkeys(gaps.gaps_of(kind)) | {
-            name: None if is_credential(name, value) else _describe(value, outer)
+            name: None if is_credential(name, value) else _describe(value, outer, name)
             for name, value in _attributes(error).items()
         }
         if isinstance(error, BaseExceptionGroup):
             description["title"] = text_of(Exception(error.message))
         elif "args" not in description["state"]:
-            description["arguments"] = [_describe(value, outer) for value in error.args]
+            arguments = [without_url_credentials(each) if type(each) is str else each for each in error.args]
+            BaseException.__init__(error, *arguments)
+            description["arguments"] = [_describe(value, outer) for value in arguments]
         description["cause"] = None if error.__cause__ is None else _describe(error.__cause__, outer)
         description["validation"] = validation_errors.describe(error)
     return description
@@ -69,14 +73,18 @@ def _attributes(error: BaseException) -> dict[str, Any]:
     return slots | vars(error)
 
 
-def _describe(value: Any, outer: tuple[int, ...]) -> dict[str, Any] | None:
+def _describe(value: Any, outer: tuple[int, ...], name: str = "") -> dict[str, Any] | None:
     """Describe a part of an exception, or return None if it cannot be recorded."""
     with suppress(Exception):
         if isinstance(value, BaseException):
             is_too_deep = id(value) in outer or len(outer) >= _NESTING_LEVELS_MAX
             return None if is_too_deep else {"error": describe_error(value, outer)}
         message = http_messages.describe(value)
-        output, types, _ = codec.dump(message or value, private=not message)
+        output, types, copy = codec.dump(
+            message or value, private=not message and name not in _RESPONSE_BODIES
+        )
+        if not message and isinstance(value, dict | list | tuple) and "headers" not in name and copy != value:
+            return None  # a handler would not notice that a credential is missing
         return {"http" if message else "value": output, "types": types}
     return None
 
