@@ -70,7 +70,7 @@ def test_results_that_canonical_json_cannot_hold(app):
             "size": [1536, 61440],
         }
         assert list(rank.enqueue().result(60)) == ["zebra", "apple"]
-    assert list(run_task(report, fakes={embed: lambda rows: np.ones(rows)}).result["size"]) == [1, 40]
+    assert list(run_task(report, fake_tasks={embed: lambda rows: np.ones(rows)}).result["size"]) == [1, 40]
 
 
 async def post(library, url):

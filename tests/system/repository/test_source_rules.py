@@ -29,6 +29,7 @@ BANNED = {
         "runners/usage_limits.py",
         "core/time_parsing.py",
         "pages/form_answers.py",
+        "stored/custom.py",
     ),
     r"^\s*import apsw": (
         "connection.py",
