@@ -159,6 +159,8 @@ TESTED_ELSEWHERE = {
     "steps",
     "put_step_blob",
     "step_blob",
+    "update_waits",
+    "group_results",
     "transcript",
     "change",
     "export_entries",

@@ -49,6 +49,8 @@ CALLS: dict[str, Call] = {
     ),
     "fan_out": lambda key, queue, task: key.fan_out(task, 1, [{"brief": {}}]),
     "child_results": lambda key, queue, task: key.child_results(task),
+    "update_waits": lambda key, queue, task: key.update_waits(task, 1),
+    "group_results": lambda key, queue, task: key.group_results(task, ["g"]),
     "split": lambda key, queue, task: key.split(task, 1, [{"brief": {}}]),
     "park": lambda key, queue, task: key.park(task, 1, "why"),
     "release": lambda key, queue, task: key.release(task, 1),

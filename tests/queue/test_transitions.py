@@ -294,6 +294,31 @@ def test_a_new_task(given: dict[str, Any], state: int, reason: int | None, due: 
     assert task.dependencies == len(given.get("depends_on", ()))
 
 
+def test_recounted() -> None:
+    """Only the counts change. The transition that follows sets the revision."""
+    before = a_leased_task(children=2, pending_children=2, failures=1)
+    after = transitions.recounted(before, 3, 1, 2, resets=True)
+    assert changed(before, after) == {"children": 5, "pending_children": 4, "parks": 2, "failures": 0}
+
+
+def test_revised() -> None:
+    """Only the revision changes."""
+    assert changed(a_task(), transitions.revised(a_task())) == {"revision": 5}
+
+
+def test_suspended() -> None:
+    """A task that waits for children can also have a timer."""
+    after = transitions.suspended(a_leased_task(), NOW, 1)
+    waits = {"state": WAITING, "wait_reason": CHILDREN, "due": NOW + SECOND}
+    assert changed(a_leased_task(), after) == TOUCHED | NO_LEASE | waits
+
+
+def test_woken() -> None:
+    """A task wakes although it has unfinished children."""
+    before = a_waiting_task(wait_reason=CHILDREN, pending_children=1)
+    assert changed(before, transitions.woken(before, NOW)) == TOUCHED | {"state": READY, "wait_reason": None}
+
+
 def test_every_move_is_tested() -> None:
     """Every transition function has a test here."""
     public = {

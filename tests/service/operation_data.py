@@ -206,6 +206,8 @@ REQUEST_FIELDS: dict[str, Callable[[OperationData], dict[str, Any]]] = {
     },
     "fan_out": lambda data: _lease(data, children=[{"brief": {}}]),
     "child_results": lambda data: {"{task_id}": data.ready()},
+    "update_waits": lambda data: _lease(data, groups=["g"]),
+    "group_results": lambda data: {"task_id": data.ready(), "groups": ["g"]},
     "split": lambda data: _lease(data, children=[{"brief": {}}]),
     "park": lambda data: _lease(data, reason="why"),
     "resume": lambda data: {"task_id": data.parked(), "input": {}},

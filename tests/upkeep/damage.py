@@ -175,6 +175,12 @@ DAMAGE = [
     ),
     ("update steps set output = '2' where number = 1", "steps", "step 1 of task held", "hash"),
     ("delete from steps where number = 1", "steps", "task held", "lost 1 of its steps"),
+    (
+        "insert into group_members select serial, 0, 'g', 0, null, 1 from tasks where task_id = 'held'",
+        "waits",
+        "task held",
+        "its group g",
+    ),
     ("delete from step_blobs", "steps", "step 2 of task held", "lost its blob"),
     ("update step_blobs set size = 3", "steps", "of task held", "its size"),
     ("insert into uploads select upload, 1, 1, 0 from step_blobs", "blobs", "blob", "used by a step"),

@@ -23,6 +23,7 @@ CARRIED = (
     "instructions", "limits", "limit_states", "schedules", "records", "record_heads", "nouns", "reflexes",
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
     "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
+    "task_waits", "group_members",
 )  # fmt: skip
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
@@ -55,7 +56,9 @@ _NAMES = {
     "noun": "select noun, place || '/' || key from nouns",
     "leaf": "select leaf, hex(task) || '/' || fencing_token || '/' || state from removed_tasks",
 }
-_NAMED_LIKE = dict.fromkeys(("parent", "requeued_from", "dependency", "dependent"), "serial")
+_NAMED_LIKE = dict.fromkeys(
+    ("parent", "requeued_from", "dependency", "dependent", "origin", "child"), "serial"
+)
 _QUERIES = {
     "limit_states": "select queue, resource, kind, paused_until, reason from limit_states where reason > ''",
     "queues": "select * from queues where workspace_id is null",
@@ -230,6 +233,12 @@ class Scenario:
             {"key": "c", "name": "again", "blobs": blobs[1:], "kind": "internal", "error": "failed"},
         ]
         self.store.record_steps(*held, steps)
+        child, question = (
+            {"task_id": f"{held[0]}.child", "brief": {}, "group": "g"},
+            {"key": "k", "text": "Go?"},
+        )
+        self.store.update_waits(*held, children=[child], questions=[{**question, "expires_in": 60}])
+        self.store.update_waits(*held, cancel=["g"], questions=[])
 
     def _settings(self) -> None:
         store = self.store

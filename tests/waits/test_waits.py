@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.errors import InvalidRequest, InvalidState, NotFound, ScopeDenied, StaleLease
+from tessera.errors import Forbidden, InvalidRequest, InvalidState, NotFound, StaleLease
 from tessera.waits.cleanup import id_for
 from tests.support.harness import LAPSE
 from tests.support.long_runs import LONG
@@ -24,7 +24,7 @@ def test_only_a_complete_listed_group_wakes_the_parent(family: Family) -> None:
     family.finish("eb")
     assert (family.view.state, family.view.wait_reason) == ("waiting", "children")
     family.finish("c", ok=False)
-    family.world.advance(1)
+    family.world.pass_seconds(1)
     family.wake()
 
     waits = family.update(groups=["g", "h", "unknown"])
@@ -47,7 +47,7 @@ def test_waking_on_all_groups(family: Family) -> None:
 def test_a_timer_wakes_a_parent_which_can_then_wait_for_other_groups(family: Family) -> None:
     family.update(children=family.children(g="a", h="bc"), groups=["g", "h"], suspend=True, wake_in=5)
     assert family.view.resume_at is not None
-    family.world.advance(5)
+    family.world.pass_seconds(5)
     family.wake()
     family.finish("b")
     family.update(groups=["h"], suspend=True)
@@ -161,7 +161,7 @@ def test_the_leases_of_a_parent_and_its_children_lapse_together(family: Family, 
     family.claim("a")
     family.worker.register_job(family.claim("b").task_id, 1, family.child("job"), "model")
     family.worker.release(family.claim("c").task_id, 1, delay_seconds=1)
-    family.world.advance(LAPSE)
+    family.world.pass_seconds(LAPSE)
     family.store.reap()
 
     assert (family.view.state, family.view.failures) == (("ready", 1) if resets else ("dead", 2))
@@ -171,8 +171,8 @@ def test_the_leases_of_a_parent_and_its_children_lapse_together(family: Family, 
 def test_questions_are_answered_in_any_order_and_state(family: Family) -> None:
     family.update(questions=asking(*"wxyz", schema={"type": "integer"}), suspend=True)
     asked, view = family.open_questions(), family.view
-    assert (list(asked), view.wait_reason, view.park_reason, view.parks) == ([*"wxyz"], "input", "w", 4)
-    with pytest.raises(ScopeDenied):
+    assert (list(asked), view.wait_reason, view.park_reason, view.parks) == ([*"wxyz"], "input", "w", 1)
+    with pytest.raises(Forbidden):
         family.worker.resume(family.id, 1)
     with pytest.raises(InvalidRequest):
         family.store.resume(family.id, "one")
@@ -197,7 +197,7 @@ def test_questions_expire_and_are_withdrawn_and_reopened(family: Family) -> None
     family.update(questions=questions, suspend=True, wake_in=5)
     asked = family.open_questions()
     assert (list(asked), family.view.park_reason) == (["soon", "late"], "soon")
-    family.world.advance(5)
+    family.world.pass_seconds(5)
     family.wake()
     family.update(questions=questions[:2])
 
@@ -242,7 +242,7 @@ def test_a_running_task_gets_a_delayed_clean_up_with_its_steps(family: Family) -
     with pytest.raises(StaleLease):
         family.update(suspend=True)
     assert store.claim(family.queue, "w") is None
-    family.world.advance(family.lease.heartbeat_seconds)
+    family.world.pass_seconds(family.lease.heartbeat_seconds)
     family.wake()
 
     assert (family.id, family.lease.brief, family.view.requeued_from) == (id_for(original), {"n": 1}, None)
@@ -273,7 +273,7 @@ def test_children_that_need_it_are_cleaned_up(family: Family, cause: str) -> Non
     else:
         family.update(groups=["g"], suspend=True)
         family.store.edit_tasks([family.id], cancel_after_seconds=1)
-        family.world.advance(1)
+        family.world.pass_seconds(1)
 
     (lease,) = family.store.claim_batch(family.queue, "w", 10)
     assert (lease.task_id, lease.parent_id) == (id_for(family.child("a")), None)
@@ -294,10 +294,10 @@ def test_a_requeue_stops_a_clean_up_that_has_had_no_effect(family: Family, state
     if state == "dead":
         family.submit(family.lease, ok=False)
 
-    assert not family.store.requeue_tasks([original]).skipped
+    assert not family.store.requeue_tasks([original]).passed_over
 
     assert family.view.state == state
-    assert "cannot run again" in str(family.store.requeue_tasks([family.id]).skipped)
+    assert "cannot run again" in str(family.store.requeue_tasks([family.id]).passed_over)
 
 
 def test_a_task_cannot_continue_after_its_clean_up_began(family: Family) -> None:
@@ -309,8 +309,8 @@ def test_a_task_cannot_continue_after_its_clean_up_began(family: Family) -> None
     family.wake()
     family.record("cleaning")
 
-    assert "from_scratch" in str(family.store.requeue_tasks([original]).skipped)
-    assert not family.store.requeue_tasks([original], from_scratch=True).skipped
+    assert "from_scratch" in str(family.store.requeue_tasks([original]).passed_over)
+    assert not family.store.requeue_tasks([original], from_scratch=True).passed_over
     assert family.view.state == "leased"
 
 
@@ -318,7 +318,7 @@ def test_a_cleaned_up_child_must_be_restarted_before_its_parent(family: Family) 
     family.update(children=family.children(g="a"))
     family.record("format", lease=family.claim("a"))
     family.submit(family.lease, ok=False)
-    family.world.advance(LAPSE)
+    family.world.pass_seconds(LAPSE)
     cleanup = family.claim("a")
     family.record("cleaning", lease=cleanup)
     with pytest.raises(InvalidState, match="from_scratch"):

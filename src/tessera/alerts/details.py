@@ -32,7 +32,7 @@ class Question(Struct, frozen=True, tag="question"):
     text: str
     worker: str | None
     since: int
-    is_parked: bool  # True if the task is waiting for the answer
+    is_parked: bool  # True if the task is waiting for this answer and nothing else
     due: int | None  # when the task resumes without an answer
     template: str = '"…"'  # an example of the answer's JSON shape
     review_of: str | None = None  # the user's task, if the question asks for a review
@@ -120,7 +120,7 @@ def question_details(row: UnalertedQuestion, title: str = "") -> Question:
         text=text if len(row.text) <= ALERT_CHARS_MAX else f"{text}… [truncated]",
         worker=row.worker,
         since=row.asked_at,
-        is_parked=is_parked,
+        is_parked=is_parked and row.wait_key is None,
         due=row.due if is_parked else None,
         template=without_secrets(template(row.answer_schema))[:ALERT_CHARS_MAX],
         review_of=review_questions.task_of(msgspec.json.decode(row.answer_schema or "null")),

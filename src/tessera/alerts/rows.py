@@ -80,6 +80,7 @@ class UnalertedQuestion(Row, frozen=True):
     asked_at: int
     due: int | None
     answer_schema: str | None
+    wait_key: str | None = None
 
 
 class ClosedQuestion(Row, frozen=True):

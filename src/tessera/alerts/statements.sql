@@ -79,7 +79,7 @@ select a.* from alerts a where a.alert_id = :alert_id;
 -- Open questions without an alert in the given queues (a JSON array of numbers), oldest first. A swarm's task that
 -- is only blocked by another task asks nothing.
 select q.question_id, q.serial, t.task_id, u.name as queue, q.park, q.worker, substr(q.text, 1, :chars) as text, q.asked_at,
-  case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema
+  case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema, q.wait_key
 from json_each(:queues) j cross join questions q on q.queue = j.value and q.answered_at is null and q.is_withdrawn = 0
   cross join tasks t on t.serial = q.serial cross join queues u on u.queue = q.queue
 where t.state < 3 and not exists (select 1 from task_inputs i where i.serial = q.serial and i.park = q.park)

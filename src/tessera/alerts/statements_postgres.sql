@@ -13,7 +13,7 @@ group by q.name, e.type;
 -- Open questions without an alert in the given queues (a JSON array of numbers), oldest first. A swarm's task that
 -- is only blocked by another task asks nothing.
 select q.question_id, q.serial, t.task_id, u.name as queue, q.park, q.worker, substr(q.text, 1, :chars) as text, q.asked_at,
-  case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema
+  case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema, q.wait_key
 from questions q join tasks t on t.serial = q.serial join queues u on u.queue = q.queue
 where q.queue = any (array(select json_array_elements_text(cast(:queues as json))::bigint)) and q.answered_at is null and q.is_withdrawn = 0
   and t.state < 3 and not exists (select 1 from task_inputs i where i.serial = q.serial and i.park = q.park)

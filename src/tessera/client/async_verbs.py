@@ -840,6 +840,7 @@ class AsyncVerbs:
             input: The answer, as any JSON value.
             park: Which of the task's requests for input you are answering: 1 for the first, and so on.
                 Pass the `task.parks` value that you read, to avoid answering a later request by mistake.
+                If several questions are open, pass a question's `park`. The default is the oldest.
 
         Returns:
             The resumed task.
@@ -3198,12 +3199,12 @@ class AsyncVerbs:
         Args:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
-                "objects" and "blobs". Format 3 adds "transcripts", and format 4 "steps" and
-                "shared_limits".
+                "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
+                "shared_limits", and format 5 "groups".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 4 includes all data. Earlier formats leave out
+            format: The version of the export format. Format 5 includes all data. Earlier formats leave out
                 some data, so that older programs can read the export.
 
         Returns:

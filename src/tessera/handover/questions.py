@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from tessera.access import grants
 from tessera.access.grants import Caller
@@ -90,7 +90,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
             return question
         raise InvalidState(f"the question was already answered at {question.answered_at}")
     grants.may_answer(caller, row.key_id)
-    if row.wait_key is not None and (question.timed_out or row.is_withdrawn):
+    if question.awaited is False:
         cause = "its deadline has passed" if question.timed_out else "the task no longer waits for it"
         raise InvalidState(f"the question cannot be answered: {cause}")
     resumption, after = None, task if row.wait_key is None else after_answer(tx, task)
@@ -119,6 +119,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         answered_by=author,
         answered_at=rfc3339(tx.now),
         timed_out=False,
+        awaited=UNSET if row.wait_key is None else False,
     )
 
 

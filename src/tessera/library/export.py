@@ -29,12 +29,12 @@ class ExportMethods:
         Args:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
-                "objects" and "blobs". Format 3 adds "transcripts", and format 4 "steps" and
-                "shared_limits".
+                "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
+                "shared_limits", and format 5 "groups".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 4 includes all data. Earlier formats leave out
+            format: The version of the export format. Format 5 includes all data. Earlier formats leave out
                 some data, so that older programs can read the export.
 
         Returns:

@@ -947,6 +947,7 @@ class Tessera(
             input: The answer, as any JSON value.
             park: Which of the task's requests for input you are answering: 1 for the first, and so on.
                 Pass the `task.parks` value that you read, to avoid answering a later request by mistake.
+                If several questions are open, pass a question's `park`. The default is the oldest.
 
         Returns:
             The resumed task.

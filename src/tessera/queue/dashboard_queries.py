@@ -7,6 +7,7 @@ operations.
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from tessera.access import grants
 from tessera.access.grants import Caller
@@ -145,17 +146,27 @@ def parked_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Task
 
     Raise an error if the caller may not supply the input, or if the task is no longer waiting for it.
     """
-    task, _ = resumable_task(tx, caller, request.task_id)
-    if task.due is not None and task.due <= tx.now:
+    task, question = resumable_task(tx, caller, request.task_id)
+    due = task.due if question is None else question.expires_at
+    if due is not None and due <= tx.now:
         raise InvalidState("the deadline for answering has passed")
     schema = tx.one("schema_of_park", serial=task.serial, park=task.parks)
-    key = None if task.parked_by is None else tx.one("key_named", key_id=task.parked_by)
+    view = task_rows.view(tx, caller, task)
+    if question is not None:
+        view = replace(
+            view,
+            parks=question.park,
+            park_reason=question.text,
+            parked_by=question.key_id,
+            resume_at=rfc3339_or_none(due),
+        )
+    key = None if view.parked_by is None else tx.one("key_named", key_id=view.parked_by)
     return ParkedTask(
-        view=task_rows.view(tx, caller, task),
+        view=view,
         parked_by=None if key is None else key.name,
         inputs=tx.all("inputs_of", serial=task.serial)[-RESULTS_SHOWN_MAX:],
-        schema=None if schema is None else schema.value,
-        due=task.due,
+        schema=question.answer_schema if question else schema and schema.value,
+        due=due,
         now=tx.now,
     )
 

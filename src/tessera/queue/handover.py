@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import ANSWERS_WITH_LEASE_BYTES_MAX, NOTES_WITH_LEASE_MAX, QUESTIONS_WITH_LEASE_MAX
@@ -180,6 +180,7 @@ def question(row: QuestionRow, now: int) -> Question:
         answer=raw(answer),
         answered_by=author,
         answered_at=rfc3339_or_none(at),
+        awaited=UNSET if row.wait_key is None else at is None and not (timed_out or row.is_withdrawn),
     )
 
 

@@ -494,6 +494,8 @@ class Question(Answer, frozen=True):
 
     `timed_out` is true if the wait timed out. The question can still be answered after that. `answered_at` is
     null until there is an answer.
+
+    Only the questions of `update_waits` have `awaited`. They can be answered only while it is true.
     """
 
     question_id: str
@@ -510,6 +512,7 @@ class Question(Answer, frozen=True):
     answer: Document
     answered_by: str | None
     answered_at: str | None
+    awaited: bool | UnsetType = UNSET
 
 
 class Instructions(Answer, frozen=True):

@@ -39,7 +39,7 @@ _TASK_READS: Final[Mapping[str, Sequence[tuple[str, str]]]] = {
     "heartbeat": _BASICS,
     "task": (*_BASICS, ("dependency_ids", "serial"), ("child_ids", "serial")),
     "results": (("results_of", "serial"),),
-    "park": (*_BASICS, _JOBS),
+    "park": (*_BASICS, ("suspended_park", "serial"), _JOBS),
     "release": (*_BASICS, _JOBS),
     "split": (
         ("traceparent_of", "task_id"),
@@ -47,8 +47,20 @@ _TASK_READS: Final[Mapping[str, Sequence[tuple[str, str]]]] = {
         ("lane_of", "queue kind effect"),
     ),
     "fan_out": (("traceparent_of", "task_id"), ("lane_of", "queue kind effect")),
-    "resume": (*_BASICS, ("schema_of_park", "serial parks"), ("question_of_park", "serial parks")),
-    "cancel": (*_BASICS, ("unfinished_under", "serial"), ("awaiting", "[serial]"), _JOBS),
+    "resume": (
+        *_BASICS,
+        ("waits_of", "[serial]"),
+        ("schema_of_park", "serial parks"),
+        ("question_of_park", "serial parks"),
+    ),
+    "cancel": (
+        *_BASICS,
+        ("unfinished_under", "serial"),
+        ("awaiting", "[serial]"),
+        ("needing_cleanup", "[serial]"),
+        _JOBS,
+    ),
+    "update_waits": (("listed_questions", "serial"), ("traceparent_of", "task_id"), _JOBS),
 }
 
 

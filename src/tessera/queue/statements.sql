@@ -134,10 +134,15 @@ from results where serial = :serial order by result;
 -- List the parked tasks that an API key may resume, longest parked first, with truncated reasons. `queues` is a JSON
 -- array of numbers. Null `kinds` or `effects` match everything. A swarm's task that is only blocked by another task is
 -- left out.
-select t.task_id, q.name as queue, l.kind, l.effect, t.parks, substr(t.park_reason, 1, 600) as reason,
-  t.updated_at as parked_at, t.due
+select t.task_id, q.name as queue, l.kind, l.effect, coalesce(k.park, t.parks) as parks,
+  substr(t.park_reason, 1, 600) as reason, coalesce(k.asked_at, t.updated_at) as parked_at,
+  case when k.park is null then t.due else k.expires_at end as due
 from json_each(:queues) j cross join tasks t on t.queue = j.value and t.state = 2 and t.wait_reason = 2
   cross join lanes l on l.lane = t.lane cross join queues q on q.queue = t.queue
+  left join task_waits w on w.serial = t.serial and w.suspended_attempt = t.attempts
+  left join questions k on k.question = (
+    select o.question from questions o where o.serial = w.serial and o.is_withdrawn = 0 and coalesce(o.wait_key, '') <> ''
+      and (o.expires_at is null or o.expires_at > t.updated_at) order by o.question limit 1)
 where (:kinds is null or l.kind in (select value from json_each(:kinds)))
   and (:effects is null or l.effect in (select value from json_each(:effects)))
   and (:not_by is null or t.parked_by is not :not_by) and (t.due is null or t.due > :now)

@@ -18,7 +18,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
-from tessera.core.states import ENDED, LEASED, NEW, READY, WAITING
+from tessera.core.states import ENDED, INPUT, LEASED, NEW, READY, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.limits import reservations, task_groups
 from tessera.lineage import lineages
@@ -319,6 +319,10 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
     """Convert a task row to its API model. The input (`brief`) is null if the caller may not see it."""
     leased = task.state == LEASED
     brief = briefs.intact(tx, task) if shows_brief(caller, task) else None
+    # Callers pass `parks` to `resume`, so it must be the number of the question in `park_reason`.
+    shown = (
+        tx.one("suspended_park", serial=task.serial) if task.wait_reason == INPUT and task.parks > 1 else None
+    )
     return TaskView(
         task_id=task.task_id,
         queue=queue_of(tx, task).name,
@@ -332,7 +336,7 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
         depth=task.depth,
         attempts=task.attempts,
         failures=task.failures,
-        parks=task.parks,
+        parks=task.parks if shown is None else shown.value,
         fencing_token=task.fencing_token,
         pending_children=task.pending_children,
         pending_deps=task.pending_deps,

@@ -40,10 +40,11 @@ from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
 from tessera.steps.models import Amount, StepBlobs, StepError, StepKey, StepKind, StepModel, StepName
 from tessera.transcripts.models import EntryKind, EntryText, ExitCode, Label
 
-FORMAT: Final = 4
+FORMAT: Final = 5
 # An export has the lowest format that holds its data, so that earlier releases can read it if possible.
 FORMAT_MIN: Final = 2
-LATER_PARTS: Final = {"transcripts": 3, "steps": 4, "shared_limits": 4}  # with the format that added each
+# The later parts are listed with the format that added each.
+LATER_PARTS: Final = {"transcripts": 3, "steps": 4, "shared_limits": 4, "groups": 5}
 # Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
     "nouns": "What there is: facts, documents, summaries",
@@ -71,6 +72,14 @@ class TaskProgress(Model, frozen=True):
     fraction: float | None
     reported_at: str | None
     saved_at: str | None
+
+
+class TaskWaits(Model, frozen=True):
+    """The state of a task that uses `update_waits`. `suspended` says how its last lease ended."""
+
+    suspended: bool
+    needs_cleanup: bool
+    has_unfinished_children: bool
 
 
 class TaskEntry(Model, frozen=True, tag="task"):
@@ -114,6 +123,7 @@ class TaskEntry(Model, frozen=True, tag="task"):
     not_exported: list[KnownId] | UnsetType = UNSET  # children and successors in queues outside the export
     missing_inputs: bool | UnsetType = UNSET  # retention removed a child or a dependency
     progress: TaskProgress | UnsetType = UNSET
+    waits: TaskWaits | UnsetType = UNSET
 
 
 class ResultEntry(Model, frozen=True, tag="result"):
@@ -158,6 +168,9 @@ class QuestionEntry(Model, frozen=True, tag="question"):
     answered_by: str | None
     answer_key: str | None
     answered_at: str | None
+    wait_key: StepKey | UnsetType = UNSET  # this field and the next two are for questions of `update_waits`
+    expires_at: str | UnsetType = UNSET
+    withdrawn: bool | UnsetType = UNSET
 
 
 class NoteEntry(Model, frozen=True, tag="note"):
@@ -244,6 +257,21 @@ class StepChunkEntry(Model, frozen=True, tag="step_chunk"):
     size: Annotated[int, Meta(ge=0, le=BLOB_BYTES_MAX)]
     chunk: Count
     data: bytes
+
+
+class GroupMember(Model, frozen=True):
+    """A child in a group. `task_id` differs from `original_id` if the child was requeued."""
+
+    group: StepKey
+    original_id: KnownId
+    task_id: KnownId
+
+
+class GroupsEntry(Model, frozen=True, tag="groups"):
+    """Some of the grouped children of a task. Each task that uses `update_waits` has at least one entry."""
+
+    task_id: KnownId
+    members: list[GroupMember]
 
 
 class RecordEntry(Model, frozen=True, tag="record"):
@@ -417,7 +445,7 @@ class ObjectEntry(Model, frozen=True, tag="object"):
     oldest: bool | UnsetType = UNSET  # retention removed the versions before this one
 
 
-Recorded = TranscriptLine | StepEntry | StepChunkEntry
+Recorded = TranscriptLine | StepEntry | StepChunkEntry | GroupsEntry
 TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry | Recorded
 Setting = CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
 Sequenced = ItemEntry | FeedHeadEntry | ObjectEntry
@@ -465,4 +493,6 @@ def references(entry: Entry) -> set[str]:
     if isinstance(entry, TaskEntry):
         named += [entry.parent_id, entry.requeued_from, *entry.depends_on]
         named += [*(entry.inherited_children or ()), *(entry.not_exported or ())]
+    elif isinstance(entry, GroupsEntry):
+        named += [name for member in entry.members for name in (member.original_id, member.task_id)]
     return {task_id for task_id in named if task_id}

@@ -29,6 +29,8 @@ from tessera.upkeep import export_files, export_steps, export_tasks
 from tessera.upkeep.entries import (
     LATER_PARTS,
     CostEntry,
+    GroupMember,
+    GroupsEntry,
     NoteEntry,
     PauseEntry,
     RecordEntry,
@@ -58,7 +60,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
     page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
 
-    `format` is the version of the export format. Use the latest, 4, for a complete export. Use an earlier
+    `format` is the version of the export format. Use the latest, 5, for a complete export. Use an earlier
     version only if an older Tessera must import the data.
     """
     grants.require_admin(caller)
@@ -246,6 +248,19 @@ class _Reader:
         """Yield the durable steps of all tasks, with their blobs."""
         after, limit = self._request.after or "", self._request.limit
         return export_steps.steps(self._tx, self._numbers, after, limit, self.left_out)
+
+    def groups(self) -> Pages:
+        """Yield the grouped children of the tasks that use `update_waits`."""
+        serial, _, origin = (self._request.after or "").partition("/")
+        after = dict(serial=cursor_number(serial), origin=cursor_number(origin))
+        while rows := self._tx.all("exported_members", queues=self._numbers, limit=PAGE_MAX, **after):
+            for task_id, group in groupby(rows, lambda row: row.task_id):
+                own = list(group)
+                members = [
+                    GroupMember(row.name, row.original_id, row.child_id) for row in own if row.original_id
+                ]
+                after = dict(serial=own[-1].serial, origin=own[-1].origin)
+                yield f"{own[-1].serial}/{own[-1].origin}", [GroupsEntry(task_id, members)]
 
     def records(self) -> Pages:
         """Yield every version of every record (a JSON document stored by key).

@@ -13,13 +13,14 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL, raw
 from tessera.core.names import EFFECT_CLASSES, TOMBSTONES
-from tessera.core.states import DEAD, INPUT, STATES, WAIT_REASONS, WAITING
+from tessera.core.states import DEAD, ENDED, INPUT, STATES, WAIT_REASONS, WAITING
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.limits import resources
 from tessera.queue import briefs, handover, removed_tasks, stored_results, tasks, titles
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.upkeep.entries import (
+    LATER_PARTS,
     EditEntry,
     Entry,
     InputEntry,
@@ -31,9 +32,11 @@ from tessera.upkeep.entries import (
     ResultEntry,
     TaskEntry,
     TaskProgress,
+    TaskWaits,
     Tombstone,
 )
 from tessera.upkeep.rows import ExportedLeaf, ExportedLink, ExportedResult, TaskDetails
+from tessera.waits import suspensions
 
 _DEPENDENCY, _INHERITED, _OUTSIDE = range(3)  # the roles of an ExportedLink
 _DAMAGED: Final = "is damaged in the exported store: run `tessera verify` there"
@@ -68,6 +71,7 @@ class TaskPage:
         self._notes = _by_task(tx.all("exported_notes", serials=serials))
         self._jobs = _by_task(tx.all("exported_jobs", serials=serials))
         self._edits = _by_task(tx.all("exported_edits", serials=serials) if format > 1 else ())
+        self._waits = suspensions.of_tasks(tx, (row.serial for row in rows))
         emptied = [
             row.task_id for row in rows if any(not part.output for part in self._results.get(row.serial, ()))
         ]
@@ -76,6 +80,16 @@ class TaskPage:
     def entries(self, row: TaskRow) -> list[Entry]:
         """Return a task's entry, followed by the entries for its related data."""
         task = self._task(row)
+        if (waits := self._waits.get(row.serial)) is not None:
+            if self._format < LATER_PARTS["groups"]:
+                self._left_out[row.task_id] = (
+                    "its waits need export format 5: upgrade the client, or export again"
+                )
+                return []
+            has_unfinished = row.state not in ENDED and row.pending_children > 0
+            task = replace(
+                task, waits=TaskWaits(bool(waits.is_suspended), bool(waits.needs_cleanup), has_unfinished)
+            )
         return [task if self._format == 1 else self._with_format_2_fields(task, row), *self._parts(row)]
 
     def _task(self, row: TaskRow) -> TaskEntry:
@@ -170,6 +184,9 @@ class TaskPage:
                 part.answered_by,
                 part.answer_key,
                 rfc3339_or_none(part.answered_at),
+                part.wait_key or UNSET,
+                rfc3339_or_none(part.expires_at) or UNSET,
+                bool(part.is_withdrawn) or UNSET,
             )
         for part in self._notes.get(row.serial, ()):
             yield NoteEntry(

@@ -30,6 +30,7 @@ from tessera.upkeep.entries import (
     EditEntry,
     Entry,
     FeedHeadEntry,
+    GroupsEntry,
     InputEntry,
     InstructionsEntry,
     ItemEntry,
@@ -109,7 +110,7 @@ class _Batch:
                 if isinstance(reason, Conflict):
                     plan.conflicts |= {entry.task_id} if isinstance(entry, TaskEntry) else references(entry)
             else:
-                if not isinstance(entry, StepChunkEntry):  # a step counts once, with its blobs
+                if not isinstance(entry, StepChunkEntry | GroupsEntry):  # these count with their step or task
                     self.imported += is_new
                     self.known += not is_new
         self.tasks.close()
@@ -177,6 +178,8 @@ def _name(entry: Entry) -> str:
             return f"{entry.task_id} transcript"
         case StepEntry() | StepChunkEntry():
             return f"{entry.task_id} steps"
+        case GroupsEntry():
+            return f"{entry.task_id} groups"
         case ScheduleEntry():
             return f"schedule {entry.name}"
         case CostEntry() | InstructionsEntry() | PauseEntry():

@@ -22,6 +22,7 @@ from tessera.queue.dependencies import Waiter
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.upkeep.import_plan import HELD, Plan
 from tessera.upkeep.rows import PendingLink
+from tessera.waits import suspensions
 
 
 def plan_finish(plan: Plan, names: list[str] | None, to_hold: Collection[QueueRow], *, is_busy: bool) -> bool:
@@ -64,6 +65,7 @@ def _resolve(plan: Plan, links: Sequence[PendingLink]) -> None:
     rows = tasks.tasks_by_id(
         plan.tx, sorted({task_id for link in links for task_id in (link.task_id, link.other_id)})
     )
+    with_waits = suspensions.of_tasks(plan.tx, {link.serial for link in links})
     for link in links:
         task, other = rows[link.task_id], rows.get(link.other_id)
         plan.add("drop_deferred_link", serial=link.serial, other_id=link.other_id)
@@ -72,7 +74,11 @@ def _resolve(plan: Plan, links: Sequence[PendingLink]) -> None:
             plan.lose_link(link.task_id, link.other_id, f"task {link.other_id} was not imported")
             if task.state in (DEAD, CANCELLED):
                 plan.mark_incomplete(task.task_id, task.queue)
-        elif other.state not in ENDED and task.state not in (WAITING, *ENDED):
+        elif (
+            other.state not in ENDED
+            and task.state not in (WAITING, *ENDED)
+            and not (link.is_child and task.serial in with_waits)
+        ):
             plan.lose_link(
                 link.task_id, link.other_id, "the task is not waiting, although the other task is unfinished"
             )

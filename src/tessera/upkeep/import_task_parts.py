@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from functools import partial
+from types import SimpleNamespace
 from typing import Any, Final
 
 from tessera.access import grants
@@ -31,6 +33,7 @@ from tessera.statistics.rows import UncountedChange
 from tessera.upkeep.entries import (
     EditEntry,
     Entry,
+    GroupsEntry,
     InputEntry,
     JobEntry,
     NoteEntry,
@@ -74,6 +77,9 @@ class TaskParts:
         self._parks = {(item.task_id, int(item.name)) for item in stored if item.type == "input"}
         self._tokens = {
             (item.task_id, int(item.name)): item.detail for item in stored if item.type == "token"
+        }
+        self._wait_keys = {
+            (item.task_id, item.name): item.detail for item in stored if item.type == "wait_key"
         }
         self._edits = Counter(item.task_id for item in stored if item.type == "edit")
         self._changes = {(item.task_id, item.name) for item in stored if item.type == "edit"}
@@ -125,6 +131,8 @@ class TaskParts:
                 return self._steps.take(entry, task)
             case StepChunkEntry():
                 return self._steps.take_chunk(entry, task)
+            case GroupsEntry():
+                return self._groups(entry)
 
     def take_removed(self, entry: RemovedEntry) -> bool:
         """Prepare to import what remains of a deleted task: its id and receipts (hashes of its results).
@@ -242,7 +250,25 @@ class TaskParts:
         self._parks.add((entry.task_id, entry.park))
         return True
 
+    def _groups(self, entry: GroupsEntry) -> bool:
+        if entry.task_id not in self._tasks.with_waits:
+            raise LeftOut(OUTDATED)
+        get = self._tasks.get  # a child that is absent has been reported with its parent
+        rows = [
+            (each.group, each.original_id, each.task_id)
+            for each in entry.members
+            if get(each.original_id) and get(each.task_id)
+        ]
+        if rows:
+            members = SimpleNamespace(task_id=entry.task_id, rows=json_text(rows))
+            self._plan.then(partial(self._plan.tx.save_any, "import_members", [members]))
+        return bool(rows)
+
     def _question(self, entry: QuestionEntry, queue: int) -> bool:
+        if entry.wait_key:
+            known = self._wait_keys.setdefault((entry.task_id, entry.wait_key), entry.question_id)
+            if known != entry.question_id or entry.park is None:
+                raise LeftOut(_DIVERGED)
         return self._add_named(
             "question",
             "import_question",
@@ -253,6 +279,9 @@ class TaskParts:
             answer_schema=schema_text.stored(entry.answer_schema, "answer_schema"),
             answer=_answer(entry),
             answered_at=instant_or_none(entry.answered_at, "answered_at"),
+            wait_key=entry.wait_key or None,
+            expires_at=instant_or_none(entry.expires_at or None, "expires_at"),
+            is_withdrawn=int(bool(entry.withdrawn)),
         )
 
     def _note(self, entry: NoteEntry, queue: int) -> bool:
@@ -344,6 +373,6 @@ def _answer(entry: QuestionEntry) -> str | None:
     # JSON `null` is a valid answer, but it is also what an export writes for an empty column. The column is
     # empty if the question is unanswered. It can also be empty if the task was parked on the question,
     # because that answer is stored separately.
-    if entry.answered_at is None or entry.park is not None:
+    if entry.answered_at is None or (entry.park is not None and not entry.wait_key):
         return optional_document(entry.answer, "answer", INPUT_BYTES_MAX)
     return canonical(entry.answer, "answer", INPUT_BYTES_MAX)

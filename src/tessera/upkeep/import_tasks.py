@@ -38,6 +38,7 @@ from tessera.statistics.rows import UncountedChange
 from tessera.upkeep.entries import Entry, RecordEntry, TaskEntry, TaskProgress, references
 from tessera.upkeep.import_plan import HELD, Conflict, LeftOut, Plan, instant, instant_or_none
 from tessera.upkeep.import_records import add_tombstone
+from tessera.waits import suspensions
 
 OTHER_TASK: Final = "another task has this id"
 OUTDATED: Final = (
@@ -87,6 +88,8 @@ class Tasks:
         }
         self.stored = tasks.tasks_by_id(plan.tx, sorted(named)) if named else {}
         self.removed = removed_tasks.of_tasks(plan.tx, named - self.stored.keys())
+        waits = suspensions.of_tasks(plan.tx, (row.serial for row in self.stored.values()))
+        self.with_waits = {task_id for task_id, row in self.stored.items() if row.serial in waits}
         self.new: dict[str, ImportedTask] = {}
         self.to_hold: set[QueueRow] = set()  # queues that receive tasks and that no import has paused yet
         self._epoch: int = plan.tx.one("epoch").value
@@ -137,6 +140,12 @@ class Tasks:
             traceparent=entry.traceparent,
             title=title,
         )
+        if entry.waits:
+            attempt = entry.attempts if entry.waits.suspended else None
+            plan.add(
+                "import_waits", task_id=task_id, attempt=attempt, needs_cleanup=int(entry.waits.needs_cleanup)
+            )
+            self.with_waits.add(task_id)
         if progress is not None:
             plan.add("import_progress", task_id=task_id, **progress)
         if schema is not None:
@@ -240,6 +249,11 @@ class Tasks:
         state = STATE_NUMBER[entry.state]
         if state in ENDED:
             return state, None
+        # A child may have ended during the export, so a suspended parent runs again to check its groups.
+        if entry.waits and (
+            state != WAITING or (entry.waits.suspended and entry.waits.has_unfinished_children)
+        ):
+            return READY, None
         if state == WAITING and entry.waits_for != "dependencies":
             return WAITING, INPUT if entry.waits_for == "input" else CHILDREN
         awaited = {
@@ -256,12 +270,12 @@ class Tasks:
         """Return the parent that the imported task should be linked to, or None.
 
         There is no link if the parent is missing. An unfinished task is linked only to a parent that is still
-        waiting.
+        waiting, or that can run beside its children.
         """
         parent = self.get(entry.parent_id)
-        if parent is None or (STATE_NUMBER[entry.state] not in ENDED and parent.state != WAITING):
-            return None
-        return parent
+        if parent is None or STATE_NUMBER[entry.state] in ENDED or parent.state == WAITING:
+            return parent
+        return parent if parent.task_id in self.with_waits and parent.state not in ENDED else None
 
     def _link(self, entry: TaskEntry, row: ImportedTask, later: dict[str, int]) -> None:
         plan, task_id = self._plan, entry.task_id

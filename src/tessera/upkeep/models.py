@@ -181,12 +181,13 @@ class ExportEntries(Model, frozen=True):
         "blobs",
         "transcripts",
         "steps",
+        "groups",
         "shared_limits",
     ] = "tasks"
     queues: Annotated[str, Meta(max_length=6_500)] | None = None  # comma-separated; null for all
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
-    format: Annotated[int, Meta(ge=1, le=4)] = 1
+    format: Annotated[int, Meta(ge=1, le=5)] = 1
 
 
 class Exported(Answer, frozen=True):

@@ -153,6 +153,20 @@ class ExportedQuestion(Row, frozen=True):
     answered_by: str | None
     answer_key: str | None
     answered_at: int | None
+    wait_key: str | None
+    expires_at: int | None
+    is_withdrawn: int
+
+
+class ExportedMember(Row, frozen=True):
+    """A grouped child of the task `serial`. A task without any has one row in which `origin` is 0."""
+
+    serial: int
+    task_id: str
+    origin: int
+    name: str | None
+    original_id: str | None
+    child_id: str | None
 
 
 class ExportedNote(Row, frozen=True):

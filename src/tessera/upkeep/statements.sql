@@ -437,7 +437,7 @@ from json_each(:serials) j cross join task_inputs i on i.serial = j.value order 
 -- row: ExportedQuestion
 -- The questions and answers of the given tasks (a JSON array of serials).
 select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
-  q.answered_by, q.answer_key, q.answered_at
+  q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn
 from json_each(:serials) j cross join questions q on q.serial = j.value order by q.serial, q.question;
 
 -- name: exported_notes
@@ -507,9 +507,10 @@ values ((select serial from tasks where task_id = :task_id), :park, :input, :key
 -- name: import_question
 -- Insert a question with its answer.
 insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
-                       answer, answered_by, answer_key, answered_at)
+                       answer, answered_by, answer_key, answered_at, wait_key, expires_at, is_withdrawn)
 values (:question_id, (select serial from tasks where task_id = :task_id), :queue, :park, :fencing_token, :worker,
-        :key_id, :text, :answer_schema, :asked_at, :answer, :answered_by, :answer_key, :answered_at);
+        :key_id, :text, :answer_schema, :asked_at, :answer, :answered_by, :answer_key, :answered_at, :wait_key,
+        :expires_at, :is_withdrawn);
 
 -- name: import_note
 -- Insert a note on a task, or on a queue if `task_id` is null.
@@ -627,12 +628,17 @@ from json_each(:jobs) j cross join jobs m on m.job_id = j.value cross join tasks
 
 -- name: stored_parts_of
 -- row: StoredPart
--- The inputs (by park), edits (by change) and results (by token) of the given tasks (a JSON array of ids).
+-- The inputs (by park), edits (by change), questions (by key) and results (by token) of the given tasks
+-- (a JSON array of ids).
 select 'input' as type, cast(i.park as text) as name, t.task_id, '' as detail
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_inputs i on i.serial = t.serial
 union all
 select 'edit', e.change_id, t.task_id, ''
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_edits e on e.serial = t.serial
+union all
+select 'wait_key', q.wait_key, t.task_id, q.question_id
+from json_each(:task_ids) j cross join tasks t on t.task_id = j.value
+  cross join questions q on q.serial = t.serial and q.wait_key is not null
 union all
 select 'token', cast(r.fencing_token as text), t.task_id, r.sha256
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join results r on r.serial = t.serial;
@@ -835,3 +841,36 @@ insert into step_blobs (serial, sha256, size, upload, is_used)
 values ((select serial from tasks where task_id = :task_id), :sha256, :size, :upload, :is_used)
 on conflict (serial, sha256) do update set size = excluded.size, upload = excluded.upload, is_used = excluded.is_used
 where step_blobs.is_used = 0;
+
+-- name: members_wrong
+-- row: ProblemRow
+-- Group members that do not exist, or whose end would not be counted correctly for a suspended parent.
+select 'task ' || t.task_id as thing, 'has a wrong record of a child in its group ' || m.name as says
+from group_members m cross join tasks t on t.serial = m.serial left join tasks c on c.serial = m.child
+  left join task_waits w on w.serial = t.serial
+where c.serial is null or w.serial is null or (t.state = 2 and w.suspended_attempt = t.attempts
+  and m.wake_set is not null and (m.is_pending = 1) <> (c.state < 3));
+
+-- name: exported_members
+-- row: ExportedMember
+-- A page of the grouped children of the tasks in the given queues (a JSON array of numbers).
+select w.serial, t.task_id, coalesce(m.origin, 0) as origin, m.name, o.task_id as original_id, c.task_id as child_id
+from task_waits w cross join tasks t on t.serial = w.serial
+  left join group_members m on m.serial = w.serial and m.origin > case when w.serial = :serial then cast(:origin as bigint) else 0 end
+  left join tasks o on o.serial = m.origin left join tasks c on c.serial = m.child
+where w.serial >= :serial and (w.serial > :serial or m.origin is not null)
+  and t.queue in (select value from json_each(:queues))
+order by w.serial, m.origin limit :limit;
+
+-- name: import_waits
+-- Record that a task uses `update_waits`.
+insert into task_waits (serial, suspended_attempt, needs_cleanup)
+values ((select serial from tasks where task_id = :task_id), :attempt, :needs_cleanup);
+
+-- name: import_members
+-- Put a task's children in groups, unless they are in one. `rows` is a JSON array of [group, original id, current id].
+insert into group_members (serial, origin, name, child)
+select t.serial, o.serial, j.value ->> 0, c.serial
+from json_each(:rows) j cross join tasks t on t.task_id = :task_id cross join tasks o on o.task_id = j.value ->> 1
+  cross join tasks c on c.task_id = j.value ->> 2 where true
+on conflict (serial, origin) do nothing;

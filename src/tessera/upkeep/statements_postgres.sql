@@ -92,6 +92,12 @@ from (
   select 'step_blobs row ' || b.serial || ' ' || b.sha256, 'tasks' from step_blobs b
   where not exists (select 1 from tasks t where t.serial = b.serial)
   union all
+  select 'task_waits row ' || w.serial, 'tasks' from task_waits w
+  where not exists (select 1 from tasks t where t.serial = w.serial)
+  union all
+  select 'group_members row ' || m.serial || ' ' || m.origin, 'tasks' from group_members m
+  where not exists (select 1 from tasks t where t.serial = m.serial)
+  union all
   select 'task_keys row ' || k.serial, 'tasks' from task_keys k
   where not exists (select 1 from tasks t where t.serial = k.serial)
   union all
@@ -259,7 +265,7 @@ from json_array_elements_text(cast(:serials as json)) j (value) join task_inputs
 -- row: ExportedQuestion
 -- The questions and answers of the given tasks (a JSON array of serials).
 select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
-  q.answered_by, q.answer_key, q.answered_at
+  q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn
 from json_array_elements_text(cast(:serials as json)) j (value) join questions q on q.serial = j.value::bigint order by q.serial, q.question;
 
 -- name: exported_notes
@@ -390,7 +396,8 @@ from json_array_elements_text(cast(:jobs as json)) j (value)
 
 -- name: stored_parts_of
 -- row: StoredPart
--- The inputs (by park), edits (by change) and results (by token) of the given tasks (a JSON array of ids).
+-- The inputs (by park), edits (by change), questions (by key) and results (by token) of the given tasks
+-- (a JSON array of ids).
 select 'input' as type, cast(i.park as text) as name, t.task_id, '' as detail
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value join task_inputs i on i.serial = t.serial
@@ -398,6 +405,11 @@ union all
 select 'edit', e.change_id, t.task_id, ''
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value join task_edits e on e.serial = t.serial
+union all
+select 'wait_key', q.wait_key, t.task_id, q.question_id
+from json_array_elements_text(cast(:task_ids as json)) j (value)
+  join tasks t on t.task_id = j.value
+  join questions q on q.serial = t.serial and q.wait_key is not null
 union all
 select 'token', cast(r.fencing_token as text), t.task_id, r.sha256
 from json_array_elements_text(cast(:task_ids as json)) j (value)
@@ -491,3 +503,23 @@ where (s.serial, s.number) >= (:serial, :number) order by s.serial, s.number lim
 select t.task_id, s.key, s.sha256
 from json_array_elements(cast(:keys as json)) j (value) join tasks t on t.task_id = (j.value ->> 0) collate "C"
   join lateral (select key, sha256 from steps where serial = t.serial and key = (j.value ->> 1) collate "C" limit 1) s on true;
+
+-- name: exported_members
+-- row: ExportedMember
+-- A page of the grouped children of the tasks in the given queues (a JSON array of numbers).
+select w.serial, t.task_id, coalesce(m.origin, 0) as origin, m.name, o.task_id as original_id, c.task_id as child_id
+from task_waits w join tasks t on t.serial = w.serial
+  left join group_members m on m.serial = w.serial and m.origin > case when w.serial = :serial then cast(:origin as bigint) else 0 end
+  left join tasks o on o.serial = m.origin left join tasks c on c.serial = m.child
+where w.serial >= :serial and (w.serial > :serial or m.origin is not null)
+  and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+order by w.serial, m.origin limit :limit;
+
+-- name: import_members
+-- Put a task's children in groups, unless they are in one. `rows` is a JSON array of [group, original id, current id].
+insert into group_members (serial, origin, name, child)
+select t.serial, o.serial, j.value ->> 0, c.serial
+from json_array_elements(cast(:rows as json)) j (value)
+  join tasks t on t.task_id = :task_id join tasks o on o.task_id = j.value ->> 1
+  join tasks c on c.task_id = j.value ->> 2 where true
+on conflict (serial, origin) do nothing;

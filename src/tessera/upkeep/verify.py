@@ -82,7 +82,15 @@ def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> N
     report.check("receipts", sizes.results, _check_receipts(tx, report, audit))
     report.query("receipts", sizes.results, "results_twice")
     report.query("leases", sizes.leases, "leases_wrong", "uses_wrong")
-    report.query("waits", sizes.tasks, "waits_wrong", "groups_wrong", "waiting_wrong", "relatives_wrong")
+    report.query(
+        "waits",
+        sizes.tasks,
+        "waits_wrong",
+        "groups_wrong",
+        "waiting_wrong",
+        "relatives_wrong",
+        "members_wrong",
+    )
     report.check("counts", sizes.queues, _check_counts(tx))
     report.check("events", sizes.events, _check_events(tx, report, audit))
     report.check("tasks", sizes.tasks, _check_tasks(tx, report, audit))

@@ -95,7 +95,12 @@ class Stages:
         )
         queues = json_text(sorted({step.row.queue for step in unfinished}))
         numbers = tx.all(
-            "open_question_numbers_page_of", queues=queues, after=0, timed_out="", limit=_LINKS_MAX
+            "open_question_numbers_page_of",
+            queues=queues,
+            after=0,
+            timed_out="",
+            now=tx.now,
+            limit=_LINKS_MAX,
         )
         self._questions: dict[int, list[QuestionRow]] = {}
         for row in handover.question_rows(tx, [number.value for number in numbers]) if numbers else ():

@@ -79,7 +79,11 @@ def open_question(tx: Transaction, task: TaskRow, park: int | None = None) -> Ke
     """
     if task.state in ENDED or not task.parks:
         return None
-    if park is None and task.wait_reason == INPUT and not suspensions.suspended(tx, [task.serial]):
+    if (
+        park in (None, task.parks)
+        and task.wait_reason == INPUT
+        and not suspensions.suspended(tx, [task.serial])
+    ):
         return None
     return tx.one("open_keyed_question", serial=task.serial, park=park, now=tx.now)
 

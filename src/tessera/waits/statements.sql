@@ -118,3 +118,11 @@ insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key
 select t.serial, 1 + (select max(number) from steps where serial = t.serial), :size, :attempt, 1, t.created_at,
   'cancelled', 'cancelled', 'internal', :sha256, '[]', :detail, :output
 from given_rows j cross join tasks t where t.task_id = :task_id;
+
+-- name: suspended_park
+-- row: Scalar
+-- Get the number of the question that a suspended task shows as its `park_reason`.
+select q.park as value
+from tasks t cross join task_waits w on w.serial = t.serial and w.suspended_attempt = t.attempts
+  cross join questions q on q.serial = t.serial and q.is_withdrawn = 0 and coalesce(q.wait_key, '') <> ''
+where t.serial = :serial and (q.expires_at is null or q.expires_at > t.updated_at) order by q.question limit 1;

@@ -14,8 +14,8 @@ with recursive found (serial) as (
 select t.serial, t.task_id, t.queue, l.kind, t.state, t.wait_reason, t.parent, t.requeued_from,
   t.children + t.dependencies as links, t.created_at, t.updated_at,
   (select sum(j.cost_usd) from jobs j where j.serial = t.serial) as cost_usd,
-  case when t.state = 1 then (select q.question_id from questions q where q.serial = t.serial and q.park is null
-    and q.answered_at is null order by q.question limit 1) end as question_id
+  case when t.state = 1 then (select q.question_id from questions q where q.serial = t.serial and q.is_withdrawn = 0
+    and (q.park is null or q.wait_key is not null) and q.answered_at is null order by q.question limit 1) end as question_id
 from found f cross join tasks t on t.serial = f.serial cross join lanes l on l.lane = t.lane;
 
 -- name: workflow_links
@@ -29,8 +29,8 @@ from json_each(:serials) j cross join task_deps d on d.dependent = j.value limit
 -- Get the question, cancellation reason or last error of each task in `serials` (a JSON array).
 select t.serial, case when t.state = 2 and t.wait_reason = 2 then t.park_reason when t.state = 5 then t.cancel_reason
   when t.state = 4 then t.last_error
-  when t.state = 1 then (select q.text from questions q where q.serial = t.serial and q.park is null
-    and q.answered_at is null order by q.question limit 1) end as text
+  when t.state = 1 then (select q.text from questions q where q.serial = t.serial and q.is_withdrawn = 0
+    and (q.park is null or q.wait_key is not null) and q.answered_at is null order by q.question limit 1) end as text
 from json_each(:serials) j cross join tasks t on t.serial = j.value;
 
 -- name: transitions_of

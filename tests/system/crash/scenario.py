@@ -39,6 +39,7 @@ class Scenario(DataSteps):
         self.model_jobs()
         self.handover()
         self.limiting()
+        self.waiting()
         self.documents()
         self.files()
 
@@ -62,6 +63,18 @@ class Scenario(DataSteps):
             "unshare",
             lambda: [store.remove_shared_limit(limit.resource) for limit in store.shared_limits().limits],
         )
+
+    def waiting(self) -> None:
+        """Suspend task w until the group of its new child has ended."""
+        store, child = self.store, {"task_id": "w.x", "brief": {}, "group": "g"}
+        self.step("enqueue w", lambda: store.enqueue(queue="limited", kind="k", brief={}, task_id="w"))
+        token = self.claim("w", "limited")
+        self.step(
+            "suspend w",
+            lambda: store.update_waits("w", token, children=[child], groups=["g"], suspend=True).groups,
+        )
+        self.finish("w.x", "limited")
+        self.finish("w", "limited")
 
     def settings(self) -> None:
         store = self.store

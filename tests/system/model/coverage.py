@@ -19,6 +19,7 @@ EXEMPT = {
         ("define_shared_limit", "remove_shared_limit"),
         "the random workloads of tests/limits check them, including the turns that queues take",
     ),
+    "update_waits": "tests/waits/test_histories.py checks it in random histories of its own",
     "append_transcript": "a transcript changes no task, and no other operation reads it",
     "update_statistics": "it changes no task, and tests/statistics compares its totals with a recount",
     "dismiss_alert": "only a running service with alert rules creates alerts, and dismissing changes no task",

@@ -40,6 +40,8 @@ REQUESTS: dict[str, dict[str, Any]] = {
     "heartbeat_batch": {"heartbeats": [LEASE]},
     "fan_out": {**LEASE, "children": [{"brief": {}}]},
     "child_results": {"task_id": "t"},
+    "update_waits": LEASE,
+    "group_results": {"task_id": "t", "groups": ["g"]},
     "split": {**LEASE, "children": [{"brief": {}}]},
     "park": {**LEASE, "reason": "r"},
     "release": LEASE,

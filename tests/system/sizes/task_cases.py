@@ -207,6 +207,44 @@ def many_children(fixture: QueueFixture, size: int) -> None:
     assert [child.original_id for page in pages for child in page.children] == ids
 
 
+@case("update_waits", "group_results", maximum=10_000, slow_from={"postgres": 10_000, "d1": 10_000})
+def groups_of_children(fixture: QueueFixture, size: int) -> None:
+    """Children with a group each are awaited, revived with their dead parent, cancelled and listed."""
+    store, names = fixture.store, fixture.names(size)
+    (parent,) = fixture.leased(1, "parent")
+    held = parent.task_id, parent.fencing_token
+    batches = [names[first : first + 1_000] for first in range(0, size, 1_000)]
+    for batch in batches:
+        store.update_waits(
+            *held, children=[dict(task_id=name, group=name, kind="child", brief={}) for name in batch]
+        )
+    store.submit(*held, None, parent.task_id, ok=False, retry=False)
+    store.requeue(parent.task_id)
+    for cancel in ([], names):
+        parent = store.claim(fixture.queue, "worker", kinds=[parent.kind])
+        store.update_waits(
+            parent.task_id, parent.fencing_token, cancel=cancel, groups=names, suspend=True, wake_in=1
+        )
+        fixture.world.pass_seconds(1)
+    found = [child for batch in batches for child in store.group_results(parent.task_id, batch).children]
+    assert [(child.original_id, child.state) for child in found] == [(name, "cancelled") for name in names]
+
+
+@case(
+    "update_waits",
+    maximum=limits.QUESTIONS_AWAITED_MAX,
+    error="questions",
+    slow_from={"postgres": 10_000, "d1": 10_000},
+)
+def open_questions(fixture: QueueFixture, size: int) -> None:
+    """Questions are asked, withdrawn and reopened together."""
+    (lease,) = fixture.leased(1, "parent")
+    questions = [{"key": name, "text": name} for name in fixture.names(size)]
+    for listed in (questions, [], questions):
+        fixture.store.update_waits(lease.task_id, lease.fencing_token, questions=listed)
+    assert fixture.store.task(lease.task_id).parks == size
+
+
 @case("split", "cancel", maximum=limits.DESCENDANTS_UNFINISHED_MAX, slow_from={"d1": 10_000})
 def cancel_a_family(fixture: QueueFixture, size: int) -> None:
     """Cancelling the root cancels every descendant. A full family cannot grow."""

@@ -1,11 +1,10 @@
-"""The cost of a reap is proportional to the overdue work. The database counts the cost, so nothing is
-timed.
-"""
+"""Costs are proportional to the work. The database counts them, so nothing is timed."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
 
 import psycopg
 import pytest
@@ -35,8 +34,8 @@ def rows_read_on_postgres(dsn: str) -> int:
         return int(connection.execute(ROWS_READ).fetchone()[0])
 
 
-def cost_of_reap(url: str, world: World, expected: int) -> int:
-    """The cost of one reap: instructions on SQLite, rows read on PostgreSQL and D1."""
+def cost_of(url: str, world: World, act: Callable[[tessera.Tessera], object], expected: object) -> int:
+    """The cost of `act`: instructions on SQLite, rows read on PostgreSQL and D1."""
     on_postgres, on_d1 = url.startswith("postgres"), url.startswith("d1:")
     before = rows_read_on_postgres(url) if on_postgres else 0
     steps: list[None] = []
@@ -44,7 +43,7 @@ def cost_of_reap(url: str, world: World, expected: int) -> int:
         engine = store.door._engine
         if not on_postgres and not on_d1:
             engine._writer.connection.set_progress_handler(lambda: bool(steps.append(None)), 10)
-        assert store.reap() == expected
+        assert act(store) == expected
     if on_postgres:
         return rows_read_on_postgres(url) - before
     return engine._database.spent.rows_read if on_d1 else len(steps)
@@ -77,8 +76,42 @@ def test_ten_times_as_much_costs_ten_times_as_much(
             fixture = QueueFixture(store, world).with_queue(f"{prepare.__name__}-{count}")
             prepare(fixture, count)
         world.pass_seconds(60)
-        per_item.append(cost_of_reap(url, world, count) / count)
+        per_item.append(cost_of(url, world, tessera.Tessera.reap, count) / count)
         if prepare is schedules_in_one_queue:
             with tessera.open(url, runtime=world.runtime()) as store:
                 define_copies(store, fixture.names(count), paused=True)
     assert 0 < per_item[1] < 1.3 * per_item[0]
+
+
+def one_turn(name: str, store: tessera.Tessera) -> None:
+    """Claim the task `name`, ask a question and answer it."""
+    lease = store.claim(name, "worker")
+    store.update_waits(
+        name, lease.fencing_token, questions=[{"key": str(lease.parks), "text": "?"}], suspend=True
+    )
+    assert store.task(name).wait_reason == "input"
+    store.resume(name, 1)
+
+
+def one_child(name: str, store: tessera.Tessera) -> None:
+    """Finish a child of the task `name`."""
+    lease = store.claim(name, "worker")
+    store.submit(lease.task_id, lease.fencing_token, None, lease.task_id)
+
+
+@pytest.mark.parametrize("url", ENGINES if LONG else ["sqlite", "postgres"], indirect=True)
+@pytest.mark.parametrize("act", [one_turn, one_child])
+def test_a_wait_costs_the_same_among_many(url: str, world: World, act: Callable[..., None]) -> None:
+    """A turn does not depend on earlier questions, nor a child's end on the size of its group."""
+    costs = []
+    for count in (10, 1_000):
+        name = f"{act.__name__}-{count}"
+        with tessera.open(url, runtime=world.runtime()) as store:
+            names = QueueFixture(store, world).with_queue(name).names(count)
+            store.enqueue(queue=name, kind="k", brief={}, task_id=name)
+            update = partial(store.update_waits, name, store.claim(name, "worker").fencing_token)
+            update(questions=[{"key": key, "text": "?"} for key in names])
+            children = [{"task_id": each, "brief": {}, "group": "g"} for each in names if act is one_child]
+            update(children=children, groups=["g"], questions=[], suspend=True)
+        costs.append(cost_of(url, world, partial(act, name), None))
+    assert 0 < costs[1] < 2 * costs[0]

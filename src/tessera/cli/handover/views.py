@@ -32,6 +32,8 @@ def _notes(answer: models.Notes) -> Renderable:
 @view
 def _question(answer: models.Question) -> Renderable:
     waits = "not answered yet" + ("; the park has timed out" if answer.timed_out else "")
+    if answer.awaited is False:
+        waits = "not answered, and the task no longer waits for it"
     facts = {
         "question": answer.question,
         "answer": text_layout.pretty(answer.answer) if answer.answered_at else waits,
@@ -39,7 +41,7 @@ def _question(answer: models.Question) -> Renderable:
         "asked": _by(answer.asked_by, answer.asked_at),
         "task": answer.task_id,
         "schema": None if is_absent(answer.answer_schema) else text_layout.pretty(answer.answer_schema),
-        "next": None if answer.answered_at else answer_command(answer),
+        "next": None if answer.answered_at or answer.awaited is False else answer_command(answer),
     }
     return text_layout.Facts(answer.question_id, facts, "")
 
@@ -68,7 +70,11 @@ def _questions(answer: models.Questions) -> Renderable:
             text_layout.moment(question.asked_at),
             question.asked_by or question.asked_key,
             question.question,
-            text_layout.short(question.answer) if question.answered_at else "open",
+            text_layout.short(question.answer)
+            if question.answered_at
+            else "closed"
+            if question.awaited is False
+            else "open",
             question.answered_by,
         )
         for question in answer.questions

@@ -134,17 +134,22 @@ class AttentionCache:
         similar = None if name in queues else nearest(name, list(queues))
         return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
 
-    async def open_questions(self, request: PageRequest, queue: str | None) -> list[models.Question]:
-        """Return the open questions that the signed-in user may answer, except those of parked tasks.
+    async def open_questions(
+        self, request: PageRequest, queue: str | None, parked: dashboard_queries.ParkedTasks
+    ) -> list[models.Question]:
+        """Return the open questions that the signed-in user may answer, except those shown in `parked`.
 
-        These questions are non-blocking: the worker kept running after it asked.
+        Either the worker kept running after it asked, or the task waits for several answers.
         """
         params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
         found: models.Questions = await self._actions.read(request, "questions", params)
+        shown = {(task.task_id, task.parks) for task in parked.tasks}
         return [
             candidate
             for candidate in found.questions
-            if candidate.park is None and _may_answer(request, candidate)
+            if (candidate.park is None or candidate.awaited)
+            and (candidate.task_id, candidate.park) not in shown
+            and _may_answer(request, candidate)
         ]
 
     async def _load(self, request: PageRequest) -> Attention:
@@ -172,7 +177,7 @@ class AttentionCache:
             failures=failures.failures,
             more_failures=failures.next is not None,
             questions=questions,
-            open_questions=await self.open_questions(request, None),
+            open_questions=await self.open_questions(request, None, questions),
             stalled_queues=sorted(stalled_queues, key=lambda queue: -queue.seconds),
             paused=paused,
             lapsed_workers=[worker for worker in workers.workers if worker.lapsed_at and not worker.tasks],

@@ -44,7 +44,7 @@ class Work(Handlers):
         known: models.Questions = await self._actions.read(
             request, "questions", models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
         )
-        running = await self._attention.open_questions(request, queue)
+        running = await self._attention.open_questions(request, queue, found)
         rows = await self._actions.engine.compute(
             partial(question_list.rows_of, found, running, known.questions)
         )

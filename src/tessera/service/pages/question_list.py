@@ -55,7 +55,9 @@ def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[mod
         rows.append(Row(*place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *_ways(question)))
     for question in running:
         place = path_of("work", "questions", question.question_id), question.task_id, question.queue
-        rows.append(Row(*place, *_cut(question.question), question.asked_at, None, None, *_ways(question)))
+        rows.append(
+            Row(*place, *_cut(question.question), question.asked_at, question.park, None, *_ways(question))
+        )
     return rows
 
 
