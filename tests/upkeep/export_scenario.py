@@ -102,7 +102,7 @@ class Scenario:
         self.store = self.store.as_key(key.key)
         for name in ("removed", "emptied", "work", "flow", "idle"):
             self.store.define_queue(name, max_attempts=1, backoff_base_seconds=0)
-        for part in (self._retention, self._tasks, self._lineage, self._settings, self._files):
+        for part in (self._retention, self._waits, self._tasks, self._lineage, self._settings, self._files):
             part()
         return self
 
@@ -233,12 +233,14 @@ class Scenario:
             {"key": "c", "name": "again", "blobs": blobs[1:], "kind": "internal", "error": "failed"},
         ]
         self.store.record_steps(*held, steps)
-        child, question = (
-            {"task_id": f"{held[0]}.child", "brief": {}, "group": "g"},
-            {"key": "k", "text": "Go?"},
-        )
-        self.store.update_waits(*held, children=[child], questions=[{**question, "expires_in": 60}])
-        self.store.update_waits(*held, cancel=["g"], questions=[])
+
+    def _waits(self) -> None:
+        held = "suspended", self.lease("suspended", "work").fencing_token
+        child = {"task_id": "member", "kind": "member", "brief": {}, "group": "g"}
+        questions = [{"key": key, "text": "Go?", "expires_in": 1_000 * DAY} for key in "xy"]
+        self.store.update_waits(*held, children=[child], questions=questions)
+        self.submit(self.claim("work", "member"))
+        self.store.update_waits(*held, questions=questions[1:], suspend=True, needs_cleanup=True)
 
     def _settings(self) -> None:
         store = self.store

@@ -103,6 +103,7 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
         "counts.leased",  # omitted on purpose
         "queues.backoff_base_seconds",
         "counts.cancelled",
+        "group_members.wake_set",  # an import wakes the parent instead
     }
 
 
@@ -322,12 +323,12 @@ def test_cursors_that_jumped_at_a_restore(new_url: Callable[[str], str], engine:
 def test_pages_of_one_entry(original: Original, what: str, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "copy.db"), runtime=original.world().runtime()) as store:
         store.import_lines(original.lines)
-        page = store.export_entries(what, limit=1, format=4)
+        page = store.export_entries(what, limit=1, format=5)
         entries = page.entries
         while page.next is not None:
-            page = store.export_entries(what, limit=1, after=page.next, format=4)
+            page = store.export_entries(what, limit=1, after=page.next, format=5)
             entries += page.entries
-        assert entries == store.export_entries(what, format=4).entries != []
+        assert entries == store.export_entries(what, format=5).entries != []
 
 
 def test_extreme_documents(store: Tessera, world: World, tmp_path: Path) -> None:

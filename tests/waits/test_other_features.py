@@ -42,12 +42,12 @@ def test_waits_continue_after_an_import(family: Family) -> None:
         old.wake()
         old.update(questions=asking("y"), groups=["g"], suspend=True)
         assert old.id in source.export_entries("tasks", format=4).left_out
-        lines = list(source.export_lines([old.queue]))
+        lines = list(source.export([old.queue]))
 
     for _ in range(2):
         assert family.store.import_lines(lines).passed_over == {}
 
-    copied = family.store.export_lines([old.queue])
+    copied = family.store.export([old.queue])
     types = ("groups", "question")
     assert [line for line in copied if line["type"] in types] == [
         line for line in lines if line["type"] in types
@@ -69,6 +69,8 @@ def test_retention_can_remove_the_clean_up_task_first(family: Family) -> None:
     dependent = store.enqueue(queue=family.queue, kind="k", brief={}, depends_on=[original])
     store.cancel(original, "stop")
     family.submit(family.claim("parent"))
+    newer = Family(store, family.world, f"{family.queue}-newer")
+    newer.submit(newer.lease)  # the newest task and result are never removed
     store.set_retention("tasks", family.queue, 0)
     store.remove_expired()
     assert len(store.tasks(family.queue).tasks) == 3
@@ -85,7 +87,8 @@ def test_each_open_question_has_an_alert(store: tessera.Tessera, world: World) -
     family = Family(store, world, "q")
     for keys in ("xy", "y", "xy", ""):
         family.update(questions=asking(*keys))
-        assert len(poll_once(store, world.runtime())) == len(keys)
+        poll_once(store, world.runtime())
+        assert len(store.alerts().alerts) == len(keys)
 
 
 def test_the_web_ui_shows_every_open_question(tmp_path: Path) -> None:

@@ -34,7 +34,10 @@ class Cleanups:
     def load(self, sources: Sequence[TaskRow]) -> None:
         """Read the clean-up tasks of finished tasks."""
         tx, lineages = self._tx, self._links.lineages
-        first = {row.serial: (lineages.members(row.serial) or [row])[0].task_id for row in sources}
+        first = {
+            row.serial: next((each.task_id for each in lineages.members(row.serial)), row.task_id)
+            for row in sources
+        }
         prefixed = [serial for serial, task_id in first.items() if task_id.startswith(CLEANUP_PREFIX)]
         self._are_cleanups |= self._with_step("cancelled", prefixed)
         cancelled = {id_for(row.task_id): row.serial for row in sources if row.state == CANCELLED}

@@ -148,11 +148,10 @@ select t.serial, 0 from json_each(:task_ids) j cross join tasks t on t.task_id =
 
 -- name: inherit_questions
 -- Move the questions of `update_waits` to the successors in `task_ids` (a JSON array), which keeps their ids valid.
-update questions set serial = n.serial, queue = n.queue
-from (
-  select q.question, t.serial, t.queue from json_each(:task_ids) j cross join tasks t on t.task_id = j.value
-    cross join questions q on q.serial = t.requeued_from and q.wait_key is not null
-) n where questions.question = n.question;
+update questions set (serial, queue) = (
+  select t.serial, t.queue from tasks t where t.requeued_from = questions.serial order by t.serial desc limit 1)
+where wait_key is not null
+  and serial in (select t.requeued_from from json_each(:task_ids) j cross join tasks t on t.task_id = j.value);
 
 -- name: follow_members
 -- Keep children in their groups when they or their parents are requeued. `rows` is a JSON array of [parent's id, serial

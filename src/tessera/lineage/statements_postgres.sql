@@ -180,4 +180,4 @@ on conflict (serial, origin) do update set child = excluded.child, is_pending = 
 -- row: Scalar
 -- List the tasks in `serials` (a JSON array) that have recorded a step with this key.
 select s.serial as value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
-  join steps s on s.serial = j.value and s.key = :key;
+  join lateral (select * from steps where serial = j.value and key = :key offset 0) s on true;

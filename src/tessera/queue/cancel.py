@@ -93,7 +93,8 @@ def write_cancellation(
         tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
             cancel_under(tx, key_id, planned.under[row.serial], reason, root=row.task_id)
-    serials = (task.serial for row in planned.roots for task in (row, *planned.under[row.serial]))
+    serials = [row.serial for row in planned.roots]
+    serials += [task.serial for row in planned.roots for task in planned.under[row.serial]]
     cleanup.write(
         tx, [planned.cleanups[each] for each in serials if each in planned.cleanups], reason, key_id
     )

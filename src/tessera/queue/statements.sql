@@ -780,7 +780,7 @@ order by q.question;
 -- name: question_of_park
 -- row: Text
 -- Get the id of the question that a task was parked with.
-select question_id as value from questions where serial = :serial and park = :park;
+select question_id as value from questions where serial = :serial and is_withdrawn = 0 and park = :park;
 
 -- name: park_question
 -- Make an open question the question of a park.

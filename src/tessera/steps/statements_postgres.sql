@@ -21,7 +21,9 @@ select p.origin, o.task_id as original_id, p.child,
 from (
   select m.origin, m.child
   from json_array_elements_text(cast(:names as json)) j (value)
-  join group_members m on m.serial = :serial and m.name = j.value and m.origin > :after
+  join lateral (
+    select origin, child from group_members where serial = :serial and name = j.value and origin > :after
+    order by origin limit :limit) m on true
   order by m.origin limit :limit
 ) p join tasks o on o.serial = p.origin join tasks t on t.serial = p.child
 order by p.origin;
@@ -33,5 +35,4 @@ select s.number, s.attempt, s.is_inherited, s.recorded_at, s.key, s.name, s.kind
   s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, convert_to(s.blobs, 'UTF8') as blobs,
   convert_to(s.detail, 'UTF8') as detail, convert_to(s.output, 'UTF8') as output, s.serial
 from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
-  join steps s on s.serial = j.value
-  and s.number = (select max(number) from steps where serial = j.value);
+  join lateral (select * from steps where serial = j.value order by number desc limit 1) s on true;

@@ -508,7 +508,7 @@ from json_array_elements(cast(:keys as json)) j (value) join tasks t on t.task_i
 -- row: ExportedMember
 -- A page of the grouped children of the tasks in the given queues (a JSON array of numbers).
 select w.serial, t.task_id, coalesce(m.origin, 0) as origin, m.name, o.task_id as original_id, c.task_id as child_id
-from task_waits w join tasks t on t.serial = w.serial
+from task_waits w join lateral (select * from tasks where serial = w.serial offset 0) t on true
   left join group_members m on m.serial = w.serial and m.origin > case when w.serial = :serial then cast(:origin as bigint) else 0 end
   left join tasks o on o.serial = m.origin left join tasks c on c.serial = m.child
 where w.serial >= :serial and (w.serial > :serial or m.origin is not null)

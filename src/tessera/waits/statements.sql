@@ -38,14 +38,14 @@ update group_members set wake_set = null
 where serial = :serial and wake_set >= '' and name not in (select value from json_each(:names));
 
 -- name: await_groups
--- Let the groups in `names` (a JSON array) wake a task: together if `wake_set` is given, or else each by itself.
-update group_members set wake_set = n.wake_set, is_pending = n.is_pending
-from (
-  select m.origin, coalesce(:wake_set, m.name) as wake_set, case when t.state < 3 then 1 else 0 end as is_pending
-  from json_each(:names) j cross join group_members m on m.serial = :serial and m.name = j.value
-    cross join tasks t on t.serial = m.child
-  where m.wake_set is distinct from coalesce(:wake_set, m.name) or (m.is_pending = 1) <> (t.state < 3)
-) n where group_members.serial = :serial and group_members.origin = n.origin;
+-- Let the groups in `names` (a JSON array) wake a task: together if `wake_set` is given, or else each by itself. Every
+-- row exists already. An `update … from` would let the planner scan the list once per member.
+insert into group_members (serial, origin, name, child, wake_set, is_pending)
+select m.serial, m.origin, m.name, m.child, coalesce(:wake_set, m.name), case when t.state < 3 then 1 else 0 end
+from json_each(:names) j cross join group_members m indexed by group_members_by_name on m.serial = :serial and m.name = j.value
+  cross join tasks t on t.serial = m.child
+where m.wake_set is distinct from coalesce(:wake_set, m.name) or (m.is_pending = 1) <> (t.state < 3)
+on conflict (serial, origin) do update set wake_set = excluded.wake_set, is_pending = excluded.is_pending;
 
 -- name: woken_by
 -- row: Scalar

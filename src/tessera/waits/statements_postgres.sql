@@ -1,3 +1,5 @@
+-- A lateral subquery with `offset 0` makes the planner seek each item of a list, even if it believes a table is small.
+
 -- name: waits_of
 -- row: WaitsRow
 -- List the tasks in `serials` (a JSON array) that use `update_waits`.
@@ -20,8 +22,8 @@ where t.parent = :serial
 select m.origin, m.name, m.child, case when t.state < 3 then 0 else t.state end as state,
   case when t.state < 3 then 0 else t.updated_at end as updated_at
 from json_array_elements_text(cast(:names as json)) j (value)
-  join group_members m on m.serial = :serial and m.name = j.value
-  join tasks t on t.serial = m.child;
+  join lateral (select * from group_members where serial = :serial and name = j.value offset 0) m on true
+  join lateral (select state, updated_at from tasks where serial = m.child offset 0) t on true;
 
 -- name: join_groups
 -- Put children in groups. `rows` is a JSON array of [child's id, group, origin], where a new child has no origin.
@@ -37,15 +39,15 @@ update group_members set wake_set = null
 where serial = :serial and wake_set >= '' and name not in (select json_array_elements_text(cast(:names as json)));
 
 -- name: await_groups
--- Let the groups in `names` (a JSON array) wake a task: together if `wake_set` is given, or else each by itself.
-update group_members set wake_set = n.wake_set, is_pending = n.is_pending
-from (
-  select m.origin, coalesce(:wake_set, m.name) as wake_set, case when t.state < 3 then 1 else 0 end as is_pending
-  from json_array_elements_text(cast(:names as json)) j (value)
-  join group_members m on m.serial = :serial and m.name = j.value
-    join tasks t on t.serial = m.child
-  where m.wake_set is distinct from coalesce(:wake_set, m.name) or (m.is_pending = 1) <> (t.state < 3)
-) n where group_members.serial = :serial and group_members.origin = n.origin;
+-- Let the groups in `names` (a JSON array) wake a task: together if `wake_set` is given, or else each by itself. Every
+-- row exists already. An `update … from` would let the planner scan the list once per member.
+insert into group_members (serial, origin, name, child, wake_set, is_pending)
+select m.serial, m.origin, m.name, m.child, coalesce(:wake_set, m.name), case when t.state < 3 then 1 else 0 end
+from json_array_elements_text(cast(:names as json)) j (value)
+  join lateral (select * from group_members where serial = :serial and name = j.value offset 0) m on true
+  join lateral (select state, updated_at from tasks where serial = m.child offset 0) t on true
+where m.wake_set is distinct from coalesce(:wake_set, m.name) or (m.is_pending = 1) <> (t.state < 3)
+on conflict (serial, origin) do update set wake_set = excluded.wake_set, is_pending = excluded.is_pending;
 
 -- name: woken_by
 -- row: Scalar
@@ -53,7 +55,7 @@ from (
 select s.serial as value from (
   select m.serial, m.wake_set
   from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
-  join group_members m on m.child = j.value and m.wake_set is not null
+  join lateral (select * from group_members where child = j.value offset 0) m on m.wake_set is not null
   group by m.serial, m.wake_set
 ) s where (
   select o.child from group_members o where o.serial = s.serial and o.wake_set = s.wake_set and o.is_pending = 1
@@ -61,9 +63,10 @@ select s.serial as value from (
   order by o.child desc limit 1) is null;
 
 -- name: end_members
--- Record that the awaited children in `serials` (a JSON array) have ended.
+-- Record that the awaited children in `serials` (a JSON array) have ended. `is not null` would let the planner scan
+-- the index of all awaited children.
 update group_members set is_pending = 0
-where child = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and wake_set is not null;
+where child = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and coalesce(length(wake_set), -1) >= 0;
 
 -- name: questions_keyed
 -- row: KeyedQuestion
@@ -71,7 +74,7 @@ where child = any (array(select json_array_elements_text(cast(:serials as json))
 select q.question, q.question_id, q.wait_key, q.park, q.key_id, q.text, q.answer_schema, q.expires_at, q.is_withdrawn,
   q.answer, q.answered_at
 from json_array_elements_text(cast(:keys as json)) j (value)
-  join questions q on q.serial = :serial and q.wait_key = j.value;
+  join lateral (select * from questions where serial = :serial and wait_key = j.value offset 0) q on true;
 
 -- name: toggle_questions
 -- Withdraw the listed questions in `questions` (a JSON array of numbers), and list the withdrawn ones again.
@@ -83,9 +86,9 @@ where question = any (array(select json_array_elements_text(cast(:questions as j
 -- List the durable tasks in `serials` (a JSON array) that need a clean-up task when they are cancelled.
 select b.serial, b.title, null as beginning
 from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
-  join steps s on s.serial = j.value and s.key = 'format' and s.kind = 'internal'
+  join lateral (select * from steps where serial = j.value and key = 'format' offset 0) s on s.kind = 'internal'
   join tasks t on t.serial = s.serial join briefs b on b.serial = s.serial
-where not exists (select 1 from steps c where c.serial = t.serial and c.key = 'cancelled')
+where not exists (select 1 from steps c where c.serial = t.serial and c.key = 'cancelled' offset 0)
   and not exists (
     select 1 from task_waits w where w.serial = t.serial and w.suspended_attempt = t.attempts and w.needs_cleanup = 0);
 

@@ -103,7 +103,8 @@ def _suspend(
         return
     if task.children:
         shared = "" if request.wake_on_all else None
-        awaited = SimpleNamespace(serial=task.serial, names=json_text(request.groups), wake_set=shared)
+        names = json_text([group.group for group in waits.groups])
+        awaited = SimpleNamespace(serial=task.serial, names=names, wake_set=shared)
         tx.save_any("ignore_other_groups", [awaited])
         tx.save_any("await_groups", [awaited])
     if question is None:
