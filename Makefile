@@ -250,8 +250,9 @@ bench-peers: .venv/bench .venv/peers/installed postgres  ## compare Tessera's wo
 bench-pages: .venv/dev  ## time every page of the web UI with a million finished tasks
 	$(BIN)/python -m benchmarks.pages
 
-bench-durable: .venv/bench  ## compare durable steps and typed tasks with DBOS
+bench-durable: .venv/bench  ## compare durable steps and typed tasks with DBOS, and measure a long conversation
 	$(BIN)/python -m benchmarks.durable
+	$(BIN)/python -m benchmarks.conversation
 
 bench-postgres: .venv/dev postgres  ## compare Tessera with bare SQL on PostgreSQL
 	$(BIN)/python -m benchmarks.postgres
