@@ -68,9 +68,13 @@ class DurableRun:
 
     @property
     def punctual_until(self) -> float:
-        """The tick of the first crash or retried failure. Both can delay any event from then on."""
+        """The tick of the first crash, or failure that led to a replay. Both can delay any later event."""
         failures = [each.end for each in self.log.failures()]
-        retried = [moment.tick for moment in failures if moment.position < self.log.last_retry]
+        retried = [
+            moment.tick
+            for moment in failures
+            if moment.position < max(self.log.last_retry, self.log.last_rerun)
+        ]
         return min([self._first_crash, *retried])
 
     def finish(self) -> None:
@@ -90,6 +94,7 @@ class DurableRun:
     def settled(self, report: Report) -> None:
         if self._outside.is_alive:
             self._runs += 1
+            self._outside.has_run &= report.lease.task_id != TASK
             moment = self.log.write(f"{report.lease.kind}: {report.word}")
             if (report.lease.task_id, report.word) == (TASK, "failed") and not self._has_ended():
                 self.log.last_retry = moment.position

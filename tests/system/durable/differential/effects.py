@@ -88,6 +88,7 @@ class EffectLog:
         self.effects: defaultdict[str, list[Effect]] = defaultdict(list)
         self.questions: dict[str, Any] = {}
         self.trace: list[str] = []  # of the latest run
+        self.last_rerun = 0  # the position of the last replay for a clean-up that had awaited a retry
         self.last_retry = 0  # the position at which an attempt last failed or was interrupted
 
     def write(self, line: str) -> Moment:
@@ -128,6 +129,7 @@ class Outside:
         self._log = log
         self._started: list[Effect] = []
         self.is_alive = True
+        self.has_run = False  # under the current lease
 
     def die(self) -> None:
         self.is_alive = False
@@ -138,7 +140,10 @@ class Outside:
 
     def begin(self, trace: Trace) -> None:
         if self.is_alive:
-            self._log.write("the function starts")
+            moment = self._log.write("the function starts")
+            if self.has_run:
+                self._log.last_rerun = moment.position
+            self.has_run = True
             self._log.trace = trace.entries
 
     def question(self, request: Any) -> str:

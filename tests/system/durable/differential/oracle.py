@@ -142,6 +142,12 @@ class PlainRun(SeededLoop):
                 and last.end.tick > self._tick + label.startswith("child")
             ):
                 self._differ(f"cancels {label} at tick {self._tick}")
+            if label.startswith(("step", "item")):  # other events of this tick can overtake the unwinding
+                stopped = self.create_future()
+                self._events.insert(
+                    0, Event(label, self._tick, stopped.cancelled, partial(stopped.set_result, None))
+                )
+                await stopped
             raise
         self._position = max(self._position, last.end.position)
         if last.state == "failed":
@@ -168,9 +174,12 @@ class PlainRun(SeededLoop):
             self._has_returned = True
             if (result := None if self._main.exception() else self._main.result()) != self._durable.result:
                 self._differ(f"returns {result}")
-            for task in asyncio.all_tasks(self):  # as `asyncio.run` does
+            self._events.append(Event("the shutdown", 0, lambda: False, self._cancel_leftovers))
+
+    def _cancel_leftovers(self) -> None:
+        for task in asyncio.all_tasks(self):
+            if not task.cancelling():
                 task.cancel()
-            self.run_forever()
 
     def _differ(self, how: str) -> None:
         self.mismatch = self.mismatch or f"plain asyncio {how}"
