@@ -181,3 +181,25 @@ def test_a_task_continues_as_new_across_a_requeue(pipeline):
 
     assert (pipeline.result, len(keys), pipeline.store.costs().total_usd) == (["a1", "a2", "b2"], 3, 3)
     assert run_task(pipeline.deploy(chat), [], approvals=list("xyz")).result == ["x1", "y1", "z1"]
+
+
+def test_an_interrupted_step_does_not_pass_its_idempotency_key_to_another_item(pipeline):
+    orders, keys = ["a", "b"], []
+
+    async def charge(order):
+        keys.append(idempotency_key())
+        return pipeline.effect(order) if pipeline.effects else await pipeline.hang(order)
+
+    async def flow(context):
+        for order in orders:
+            await context.step("charge", lambda order=order: charge(order))
+
+    pipeline.enqueue(flow)
+    pipeline.stop_worker_at("a")
+    orders.reverse()
+    assert "`order` differs" in pipeline.run().last_error
+    orders.reverse()
+    pipeline.store.requeue(pipeline.task.task_id)
+
+    assert (pipeline.run().state, pipeline.effects) == ("done", list("aab"))
+    assert keys[0] == keys[1] != keys[2]

@@ -296,3 +296,24 @@ def test_the_loser_of_a_race_cleans_up_after_the_function_has_returned(pipeline)
     assert pipeline.effects == []
 
     assert (pipeline.run(60).state, pipeline.effects) == ("done", ["delete"])
+
+
+def test_a_step_is_retried_before_its_cleanup_while_other_steps_run(pipeline):
+    async def slow():
+        return "slow" in pipeline.effects or await pipeline.hang("slow")
+
+    async def use(context):
+        try:
+            await context.step("use", pipeline.effect, "use")
+        finally:
+            await context.step("delete", pipeline.effect, "delete")
+
+    async def flow(context):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(context.step("slow", slow))
+            group.create_task(use(context))
+
+    pipeline.failures["use"] = 1
+    pipeline.start(flow)
+
+    assert (pipeline.finish().state, pipeline.effects) == ("done", ["slow", "use", "use", "delete"])

@@ -97,7 +97,7 @@ def test_run_task_runs_follow_ups(app, follow_up):
     assert [(task.kind, task.brief, task.state) for task in run.enqueued] == [
         ("follow_up", {"number": 0}, "done")
     ]
-    with pytest.raises(Failed, match=r"use context.enqueue.* already enqueued t_"):
+    with pytest.raises(Failed, match=r"use context.enqueue.* Task t_.* is already enqueued"):
         run_task(app.task(lambda context: context.step("start", lambda: follow_up.enqueue(1)), name="old"))
     with pytest.raises(ZeroDivisionError):
         run_task(start, 0)

@@ -158,7 +158,7 @@ class App:
         Arguments and the result are stored as JSON and checked against the type annotations. Use JSON types,
         dataclasses, msgspec structs, Pydantic models, `TypedDict`, `NamedTuple`, enums, dates, `UUID`,
         `Decimal`, `Path`, bytes, and containers and unions of these. A value that would not come back
-        unchanged is rejected. Storing a value sorts its dict keys and turns time zones into fixed offsets.
+        unchanged is rejected. Arguments get sorted dict keys, and fixed offsets for time zones.
 
         The task's input (its `brief`) is a JSON object that maps parameter names to arguments. An invalid
         input or result fails the task without a retry.

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
@@ -170,7 +169,8 @@ class Dispatcher:
         if not execution.is_open:
             execution.blocking(self.open())
         for pause in self._resolve(call):
-            time.sleep(pause)
+            with execution.interrupting():
+                execution.worker.wait(pause)
         if call.end and call.end.blobs:
             execution.blocking(execution.journal.load_output(call.end))
         return call.end and self.delivered(call, call.end)

@@ -17,6 +17,7 @@ from tessera.durable.history.entries import CONTINUED, digest
 from tessera.durable.pauses import leaves
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait
+from tessera.worker.children import causes
 from tessera.worker.outcomes import Failed
 
 AGAIN: Final = object()  # in place of a result: run the function again under the same lease
@@ -81,8 +82,8 @@ def _unexpected_error(execution: Execution) -> BaseException | None:
 
 
 def _entries_behind(execution: Execution, error: BaseException) -> list[events.Entry]:
-    causes = (cause for each in leaves(error) for cause in (each, each.__cause__))
-    return [known[1] for cause in causes if (known := execution.errors.get(id(cause)))]
+    direct = (cause for each in leaves(error) for cause in (each, each.__cause__))
+    return [known[1] for cause in direct if (known := execution.errors.get(id(cause)))]
 
 
 def _as_reported(execution: Execution, error: BaseException) -> BaseException:
@@ -123,7 +124,7 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
         return await calls.waits.suspension(siblings, until_all=True), None
     if history.results and not (execution.has_run_step or history.setbacks or isinstance(error, Failed)):
         error.add_note(_REPLAY_NOTE.format(held.lease.task_id))
-    history.withdraw(history.setbacks | _outdated_waits(execution))
+    history.withdraw(history.setbacks & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution))
     if history.has_progressed and held.lease.failures:
         await calls.waits.send(reset_failures=True)
         held.lease = structs.replace(held.lease, failures=0)
@@ -136,6 +137,15 @@ async def _running_children(calls: Dispatcher) -> list[Wait]:
     waits = {each.store_key: each for each in calls.unfinished if isinstance(each, Children) and each.start}
     groups = (await calls.waits.send(groups=list(waits))).groups if waits else []
     return [waits[group.group] for group in groups if group.size and group.ended_at is None]
+
+
+def _unrelated_timeouts(execution: Execution, error: BaseException) -> int:
+    """Return the timeouts of long waits, if the function has failed for another reason."""
+    history = execution.history
+    if any(isinstance(each, TimeoutError) for each in causes(error)) or not _entries_behind(execution, error):
+        return 0
+    ends = (each.end for each in history.inside("") if each.start and each.end)
+    return sum(end.bit for end in ends if isinstance(end.event, events.Expired))
 
 
 def _outdated_waits(execution: Execution) -> int:

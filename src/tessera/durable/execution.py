@@ -145,9 +145,7 @@ class Execution:
         history = self.history
         if call.passing is None or call.kind not in EFFECTS or history.cancellation:
             return
-        # A cancellation is usually caught, and correcting the prediction has to wait for the running steps.
-        is_cheap = isinstance(call.passing, Exception) or not self.running
-        causes = (events.Raised, events.Expired) if is_cheap else events.Raised
+        causes = events.Raised, events.Expired
         setbacks = call.seen & history.setbacks
         has_cause = any(isinstance(entry.event, causes) for entry in history.members(setbacks))
         if has_cause and self.will_retry(call.passing):

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Generator
-from contextlib import suppress
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
 
 from tessera import models
-from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
+from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.core.limits import SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.durable.context import current_context
@@ -179,12 +178,10 @@ class Handle(Generic[R]):
         return pause if timeout is None else min(pause, timeout - waited)
 
     def _result(self) -> R:
-        store = self._task.app.store
-        output, exact = store.result(self._task_id), None
-        with suppress(Forbidden):  # a tenant's key cannot read steps
-            task_id = self._view().task_id
-            for step in store.steps(task_id, limit=1, from_last=RESULT).steps:
-                if step.key.startswith(RESULT):
-                    text = b"".join(store.step_blob(task_id, sha256) for sha256 in step.blobs)
-                    exact = msgspec.json.decode(text) if text else step.output
+        store, view = self._task.app.store, self._view()
+        output, exact = store.result(view.task_id), None
+        for step in store.steps(view.task_id, limit=1, from_last=RESULT).steps:
+            if step.key.startswith(RESULT) and step.attempt == view.attempts and not step.inherited:
+                text = b"".join(store.step_blob(view.task_id, sha256) for sha256 in step.blobs)
+                exact = msgspec.json.decode(text) if text else step.output
         return self._task._restore(output, exact)

@@ -141,19 +141,19 @@ class Journal:
                     await self._held.request(partial(self._send, rows))
                     self._sent(rows)
 
-    def flush_directly(self, store: Tessera) -> None:
-        """Try to write one batch from the calling thread, which is faster. `flush` handles what remains.
+    def flush_directly(self, store: Tessera, only: str = "") -> None:
+        """Try to write one batch, or `only` one row, from the calling thread. `flush` handles what remains.
 
         Both may send the same rows. That is harmless, because the first write of a key wins.
         """
-        batch = self._next_batch()
+        batch = [*filter(None, [self.unsent.get(only)])] if only else self._next_batch()
         if batch and all(len(text) <= limits.STEP_OUTPUT_BYTES_MAX for _, text in batch):
             rows = [row | {"output": msgspec.json.decode(text)} for row, text in batch]
             try:
                 store.record_steps(self._task_id, self._held.lease.fencing_token, rows)
             except TesseraError:
                 return
-            self._sent(rows)
+            self._sent([] if only else rows)  # a row that overtook others stays queued, as their `barrier`
 
     def _page(self, after: int) -> Awaitable[models.Steps]:
         start = None if after else CONTINUED

@@ -224,7 +224,7 @@ class Step(Call):
         with execution.interrupting():
             execution.worker.check()
         execution.has_run_step = True
-        step = RunningStep(key, self.name, digest(execution.journal.scope, key), self._usage)
+        step = RunningStep(key, self.name, self._idempotency_key, self._usage)
         tokens, start_us = (
             (running_step.set(step), inside.set(Inside(execution, key))),
             execution.elapsed_us(),
@@ -235,6 +235,19 @@ class Step(Call):
             running_step.reset(tokens[0])
             inside.reset(tokens[1])
             self._seconds = (execution.elapsed_us() - start_us) / SECOND_US
+
+    def _idempotency_key(self) -> str:
+        """Return the step's idempotency key, which derives from its arguments.
+
+        If the step has other inputs too, record them now. After a crash, a call that has captured other data
+        would otherwise take the key.
+        """
+        execution, record, call = self._execution, self.record, self.identity
+        if record and not record.start and self.inputs.has_surroundings:
+            call.check = self.inputs.check()
+            entry = execution.history.append(events.Started(call), self.name)
+            execution.journal.flush_directly(execution.worker.store, only=entry.key)
+        return digest(execution.journal.scope, call.key)
 
     def _retry_pause(self, error: Exception) -> float | None:
         """Record a failure and return the seconds until the step's next try, or None if it gets none."""
@@ -273,7 +286,9 @@ class Step(Call):
             output, types, result = codec.dump(value, values.return_hint(self._function))
         except InvalidValue as invalid:
             self._append(events.Retried(call), None, invalid)
-            execution.interrupt(Failed(_unrecordable(self.name, value, invalid), retry=False))
+            execution.interrupt(
+                Failed(f"the result of step {self.name!r} cannot be recorded: {invalid}", retry=False)
+            )
         self._take_output(entry := self._append(events.Returned(call, was_cancelled, changes, types), output))
         return entry, result
 
@@ -295,16 +310,6 @@ class Step(Call):
         journal, usage, self._usage = self._execution.journal, self._usage, Usage()
         for fields in filter(None, (*costs, *usage.other_models.values())):
             journal.add({"key": journal.new_key(), "name": "cost", **fields})
-
-
-def _unrecordable(name: str, value: Any, error: InvalidValue) -> str:
-    if type(value).__module__ == "tessera.durable.handle":  # which imports this module
-        return (
-            f"step {name!r} returned a task handle, which cannot be saved as a result. Instead of enqueuing "
-            f"in a step, use context.enqueue(task, ...). The step has already enqueued {value.task_id}. "
-            "Unless you chose that id, cancel that task before you retry, to avoid a duplicate"
-        )
-    return f"the result of step {name!r} cannot be recorded: {error}. Correct the step, then retry the task."
 
 
 def _completed(function: Callable[[], Any]) -> Any:

@@ -6,7 +6,9 @@ import ast
 import asyncio
 import linecache
 import sys
+from contextlib import suppress
 from functools import lru_cache
+from types import FrameType
 
 from tessera.worker.children import causes
 
@@ -26,21 +28,40 @@ def passing_exception() -> BaseException | None:
     if (error := sys.exception()) is None or error.__traceback__ is None:
         return None
     frame = error.__traceback__.tb_frame
-    source = "".join(linecache.getlines(frame.f_code.co_filename, frame.f_globals))
     # A handler around the line that raised is not the one that handles this exception.
-    line, origin = frame.f_lineno, error.__traceback__.tb_lineno
-    recovers = any(line in lines and origin not in lines for lines in _recovering_handlers(source))
+    line, origin, source = frame.f_lineno, error.__traceback__.tb_lineno, _source_of(frame)
+    recovers = any(line in handler and origin not in handler for _, handler in _recoveries(source))
     return error if source and not recovers else None
 
 
+def is_guarded(frame: FrameType) -> bool:
+    """Return True if the application's code in `frame` may recover from an exception at its current line."""
+    if frame.f_globals.get("__name__", "").startswith(("tessera.", "asyncio.", "contextlib")):
+        return False
+    line, first = frame.f_lineno, frame.f_code.co_firstlineno
+    return any(line in body and body.start > first for body, _ in _recoveries(_source_of(frame)))
+
+
+def _source_of(frame: FrameType) -> str:
+    return "".join(linecache.getlines(frame.f_code.co_filename, frame.f_globals))
+
+
 @lru_cache(maxsize=32)
-def _recovering_handlers(source: str) -> list[range]:
-    """Return the lines of each `except` block that can end without raising its exception again."""
-    try:
-        handlers = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.ExceptHandler)]
-    except SyntaxError:  # the file has changed since it was imported
-        return []
-    return [range(each.lineno, (each.end_lineno or 0) + 1) for each in handlers if not _raises_again(each)]
+def _recoveries(source: str) -> list[tuple[range, range]]:
+    """Return the lines of each block whose exceptions can be swallowed, and those of the handler."""
+    found = []
+    with suppress(SyntaxError):  # the file has changed since it was imported
+        for node in ast.walk(ast.parse(source)):
+            if isinstance(node, ast.Try | ast.TryStar):
+                recovering = (each for each in node.handlers if not _raises_again(each))
+                found += [(_lines(node.body), _lines(each.body)) for each in recovering]
+            elif isinstance(node, ast.With) and any("suppress(" in ast.unparse(each) for each in node.items):
+                found.append((_lines(node.body), range(0)))
+    return found
+
+
+def _lines(block: list[ast.stmt]) -> range:
+    return range(block[0].lineno, (block[-1].end_lineno or 0) + 1)
 
 
 def _raises_again(handler: ast.ExceptHandler) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -104,7 +104,7 @@ class RunningStep:
 
     key: str
     name: str
-    idempotency_key: str
+    idempotency_key: Callable[[], str]
     usage: Usage = field(default_factory=Usage)
 
 
@@ -128,4 +128,4 @@ def idempotency_key() -> str:
             "no step is running, and only a step has an idempotency key; read it inside the function "
             "that you pass to context.step"
         )
-    return step.idempotency_key
+    return step.idempotency_key()

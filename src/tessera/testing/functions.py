@@ -5,16 +5,17 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
 from tessera import models
-from tessera.core.plain_json import InvalidValue, plain_json
+from tessera.core.plain_json import InvalidValue
 from tessera.durable import values
 from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.declaration import Declaration
 from tessera.durable.errors import CodeChanged, ContinueAsNew, Suspended
+from tessera.durable.stored.changes import adapted
 from tessera.worker import Context, Park, Release, Split
 from tessera.worker.attempt import Handler, is_async
 from tessera.worker.outcomes import Suspend
@@ -68,7 +69,7 @@ class Functions:
             call.arguments.update(arguments)
             call.apply_defaults()
             fake = _fake(self._tasks[task.name], call.args, call.kwargs)
-            function = self._typed(fake, f"task {task.name}", task.parameters.output, task.parameters.result)
+            function = self._typed(fake, f"task {task.name}", task.parameters.result_type[0])
         else:
             function = partial(task.parameters.call, arguments, context)
         if task.parameters.is_async:
@@ -95,20 +96,14 @@ class Functions:
         fake = _fake(self._steps[keys[0]], function.args, function.keywords)
         if (hint := values.return_hint(function)) is Any:
             return fake
-        encode, decode = partial(values.to_json, hint=hint), partial(values.from_json, hint=hint)
-        return self._typed(fake, f"step {name!r}", encode, decode)
+        return self._typed(fake, f"step {name!r}", hint)
 
-    def _typed(
-        self, fake: partial[Any], what: str, encode: Callable[[Any], Any], decode: Callable[[Any], Any]
-    ) -> partial[Any]:
+    def _typed(self, fake: partial[Any], what: str, hint: Any) -> partial[Any]:
         """Wrap a fake step or task function, converting its result to the real function's return type."""
 
         def convert(value: Any) -> Any:
-            with suppress(InvalidValue):
-                encode(value)
-                return value
             try:
-                return decode(plain_json(value))
+                return adapted(value, hint)
             except InvalidValue as error:
                 message = f"the fake for {what} does not match the function's return type: {error}"
                 self.violation = self.violation or AssertionError(message)

@@ -64,7 +64,7 @@ class CallEvent(Event):
 
 
 class Started(CallEvent):
-    """A wait began. For children, the output lists their ids.
+    """A wait began, or a step read its idempotency key. For children, the output lists their ids.
 
     `unseen` has the keys of earlier results that the function had not received when it asked a question.
     """

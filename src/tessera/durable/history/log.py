@@ -160,5 +160,5 @@ class History:
         if isinstance(entry.event, events.CallEvent):
             record = self.records[entry.event.call.key]
             record.end, record.missed = record.missed, None
-            if record.identity.kind != "children":  # which still exist, and can be requeued
+            if record.identity.kind not in ("children", "step"):  # these keep their ids and keys
                 record.start = None

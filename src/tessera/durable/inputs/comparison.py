@@ -113,6 +113,11 @@ class Inputs:
         }
         return {name: part for name, part in check.items() if part}
 
+    @property
+    def has_surroundings(self) -> bool:
+        """True if calls can differ in more than `digest` covers."""
+        return bool(self._around.captured or self._around.telling)
+
     def difference(self, exact: str, check: dict[str, Any] | None) -> str | None:
         """Describe how these inputs differ from a recorded call's, or return None if its result is valid."""
         if check is None:

@@ -43,7 +43,7 @@ def awaited_by(task: asyncio.Task[Any], branches: Container[object]) -> Awaited:
         return Awaited.BRANCH if future in branches else Awaited.EXTERNAL
     if hasattr(future, "_children"):  # `asyncio.gather`
         return Awaited.BRANCH
-    frames, primitive = list(_frames(task.get_coro())), None
+    frames, primitive = list(frames_of(task.get_coro())), None
     while frames and frames[-1].f_globals.get("__name__") in _PRIMITIVES:
         primitive = frames.pop().f_locals.get("self")
     name = f"{frames[-1].f_globals.get('__name__')}:{frames[-1].f_code.co_qualname}" if frames else ""
@@ -56,7 +56,14 @@ def awaited_by(task: asyncio.Task[Any], branches: Container[object]) -> Awaited:
     return Awaited.LOCK if isinstance(primitive, asyncio.Lock | asyncio.Semaphore) else Awaited.BRANCH
 
 
-def _frames(awaitable: object) -> Iterator[FrameType]:
+def passes_errors_on(task: asyncio.Task[Any]) -> bool:
+    """Return True if `task` awaits other tasks in such a way that their exceptions reach it."""
+    future, frames = getattr(task, "_fut_waiter", None), list(frames_of(task.get_coro()))
+    is_in_group = bool(frames) and frames[-1].f_code.co_name in ("__aexit__", "wait_for")
+    return isinstance(future, asyncio.Task) or hasattr(future, "_children") or is_in_group
+
+
+def frames_of(awaitable: object) -> Iterator[FrameType]:
     """Yield the frames of a chain of awaits, outermost first."""
     while awaitable is not None:
         if (names := _ATTRIBUTES.get(type(awaitable))) is None:  # a wrapper, as in `async for`

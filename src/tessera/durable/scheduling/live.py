@@ -67,15 +67,16 @@ class Live:
                 self._record_ended()
         return self._deliver() or "update" in turns.requests
 
-    def advance_unrecorded(self) -> list[Timer]:
-        """Fire and return the due timers that the history does not know, without recording them."""
-        timers = [wait for wait in self._ended if isinstance(wait, Timer) and wait.start is None]
-        for timer in timers:
+    def advance_unrecorded(self) -> Timer | None:
+        """Fire and return the first due timer that the history does not know, without recording it."""
+        timer = next((wait for wait in self._ended if isinstance(wait, Timer) and wait.start is None), None)
+        if timer is None:
+            self._deliver()
+        else:
             self.disarm(timer)
             self._turns.resume(timer, None)
-        if not timers:
-            self._deliver()
-        return timers
+            self._turns.wake()
+        return timer
 
     def poll(self) -> None:
         """Keep the store and this run in step, while the task holds on to its lease."""

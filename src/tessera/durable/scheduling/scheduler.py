@@ -79,7 +79,9 @@ class Scheduler:
         if entry is None:
             if self._is_unwanted(call):
                 raise asyncio.CancelledError
-            execution.postpone_cleanup(call)
+            # A wrong prediction would disturb the steps that are running.
+            if call.passing and not (execution.running and self.branches.may_catch()):
+                execution.postpone_cleanup(call)
             if self._is_halted:
                 await self._turns.block(call)
             execution.begin(call, execution.replay)
@@ -238,8 +240,8 @@ class Scheduler:
         if not execution.is_open:
             if turns.blocked and not has_returned:
                 turns.request("open", self._open_history)
-            else:
-                self._early += self._live.advance_unrecorded()
+            elif timer := self._live.advance_unrecorded():
+                self._early.append(timer)
             return has_returned
         playback = self._playback or self._start_playback()
         if self._is_halted:

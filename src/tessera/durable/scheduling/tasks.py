@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable, Container
+from itertools import takewhile
+from traceback import walk_stack
 from typing import Any, Final
 
 from tessera.durable.execution import Execution
 from tessera.durable.history.branches import Branch, prefixes
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Excuse
-from tessera.durable.scheduling.awaits import Awaited, awaited_by
+from tessera.durable.scheduling.awaits import Awaited, awaited_by, frames_of, passes_errors_on
 from tessera.durable.scheduling.loop_hooks import unobserved
-from tessera.durable.unwinding import is_cancelling
+from tessera.durable.unwinding import is_cancelling, is_guarded
 from tessera.worker.reports import log
 
 # How long a branch may hold up the others with I/O outside a step. It may be a reader that never finishes.
@@ -48,6 +51,15 @@ class Branches:
         """Return the branch of the current asyncio task, if it is one."""
         task = asyncio.current_task(self._loop)
         return None if task is None else self.by_task.get(task)
+
+    def may_catch(self) -> bool:
+        """Return True if an exception in the running branch might not end the task function."""
+        _, *ancestors = (self.running() or self._execution.root).lineage()
+        tasks = [task for task, branch in self.by_task.items() if branch in ancestors]
+        stack = (frame for frame, _ in walk_stack(sys._getframe()))
+        frames = [*takewhile(lambda frame: frame.f_globals.get("__name__") != "asyncio.events", stack)]
+        frames += [frame for task in tasks for frame in frames_of(task.get_coro())]
+        return not all(map(passes_errors_on, tasks)) or any(map(is_guarded, frames))
 
     def delayed(self, waiting: Container[Task]) -> dict[Task, Awaited]:
         """Return the tasks that wait for a lock or the outside world, apart from those in `waiting`."""
