@@ -332,3 +332,43 @@ def test_a_timeout_stays_with_its_step_when_the_order_changes(pipeline):
     pipeline.run(HOUR)
 
     assert pipeline.result == {"fast": "fast1"}
+
+
+def test_what_a_step_streamed_before_its_timeout_is_replayed(pipeline):
+    async def flow(context):
+        async def stream(chunks):
+            chunks.append("partial")
+            deadline.reschedule(0)
+            await pipeline.hang("stream")
+
+        received = []
+        with suppress(TimeoutError):
+            async with asyncio.timeout(HOUR) as deadline:
+                await context.step("stream", stream, received)
+        await context.sleep(HOUR)
+        return received
+
+    pipeline.start(flow)
+    pipeline.run(HOUR)
+
+    assert (pipeline.result, pipeline.effects) == (["partial"], ["stream"])
+
+
+def test_steps_and_branches_may_change_the_same_value(pipeline):
+    async def add(total):
+        total["n"] += 1
+
+    async def branch(context, total):
+        await context.step("add", add, total)
+        total["n"] += 100
+
+    async def flow(context):
+        total = {"n": 0}
+        await asyncio.gather(*(branch(context, total) for _ in range(3)))
+        await context.sleep(HOUR)
+        return total
+
+    pipeline.start(flow)
+    pipeline.run(HOUR)
+
+    assert pipeline.result == {"n": 303}

@@ -1,6 +1,8 @@
 """What happens to unfinished tasks when their code changes."""
 
 import asyncio
+import tempfile
+import time
 from uuid import UUID, uuid4
 
 import pytest
@@ -203,3 +205,21 @@ def test_an_interrupted_step_does_not_pass_its_idempotency_key_to_another_item(p
 
     assert (pipeline.run().state, pipeline.effects) == ("done", list("aab"))
     assert keys[0] == keys[1] != keys[2]
+
+
+def test_a_step_may_capture_the_time_a_new_id_or_a_temporary_directory(pipeline):
+    async def flow(context):
+        started = time.monotonic()
+        trace = uuid4().hex
+        attempt = context.lease.attempts
+        with tempfile.TemporaryDirectory() as directory:
+            text = await context.step(
+                "ask", lambda: (started, trace, attempt, directory) and pipeline.effect("a")
+            )
+        await context.sleep(1)
+        return text
+
+    pipeline.start(flow)
+    pipeline.run(1)
+
+    assert pipeline.result == "a1"

@@ -17,7 +17,6 @@ from tessera.durable.history.entries import CONTINUED, digest
 from tessera.durable.pauses import leaves
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait
-from tessera.worker.children import causes
 from tessera.worker.outcomes import Failed
 
 AGAIN: Final = object()  # in place of a result: run the function again under the same lease
@@ -81,9 +80,12 @@ def _unexpected_error(execution: Execution) -> BaseException | None:
     return None if any(each.bit & execution.history.setbacks for each in entries) else execution.error
 
 
+def _direct_causes(error: BaseException) -> list[BaseException]:
+    return [cause for each in leaves(error) for cause in (each, each.__cause__) if cause is not None]
+
+
 def _entries_behind(execution: Execution, error: BaseException) -> list[events.Entry]:
-    direct = (cause for each in leaves(error) for cause in (each, each.__cause__))
-    return [known[1] for cause in direct if (known := execution.errors.get(id(cause)))]
+    return [known[1] for cause in _direct_causes(error) if (known := execution.errors.get(id(cause)))]
 
 
 def _as_reported(execution: Execution, error: BaseException) -> BaseException:
@@ -142,7 +144,8 @@ async def _running_children(calls: Dispatcher) -> list[Wait]:
 def _unrelated_timeouts(execution: Execution, error: BaseException) -> int:
     """Return the timeouts of long waits, if the function has failed for another reason."""
     history = execution.history
-    if any(isinstance(each, TimeoutError) for each in causes(error)) or not _entries_behind(execution, error):
+    is_timeout = any(isinstance(each, TimeoutError) for each in _direct_causes(error))
+    if is_timeout or not _entries_behind(execution, error):
         return 0
     ends = (each.end for each in history.inside("") if each.start and each.end)
     return sum(end.bit for end in ends if isinstance(end.event, events.Expired))

@@ -62,6 +62,7 @@ class Step(Call):
     async def run(self) -> Any:
         """Return the recorded result, or run the step. A synchronous function gets its own thread."""
         while (entry := await self._calls.outcome(self)) is not None:
+            self._redo_changes(entry)
             if not isinstance(entry.event, events.Abandoned):
                 return self._replay(entry)
             await self._replay_cancellation(entry.event)
@@ -84,6 +85,8 @@ class Step(Call):
             if scheduler is None or not scheduler.is_reacting:  # or else a replay is cancelled, too
                 self._record(None, late, was_cancelled=True)
             raise
+        if (recorded := getattr(entry.event, "changes", None)) and (changes := self._changes()) != recorded:
+            self._execution.history.append(events.Amended(entry.key, changes))
         if error is not None:
             raise self._execution.raising(error, entry)
         return result
@@ -91,6 +94,7 @@ class Step(Call):
     def run_blocking(self) -> Any:
         """Return the recorded result, or run the step in the calling thread."""
         if (entry := self._calls.outcome_blocking(self)) is not None:
+            self._redo_changes(entry)
             return self._replay(entry)
         execution, value, error = self._execution, None, None
         try:
@@ -114,7 +118,7 @@ class Step(Call):
 
     # Replaying
 
-    def _replay(self, entry: Entry) -> Any:
+    def _redo_changes(self, entry: Entry) -> None:
         execution, event = self._execution, entry.event
         assert isinstance(event, events.End)
         if isinstance(event.changes, str):
@@ -126,6 +130,14 @@ class Step(Call):
         try:
             if event.changes:
                 self.inputs.apply(codec.load(*event.changes))
+        except InvalidValue as error:
+            execution.changed(
+                f"what step {self.name!r} changed in its inputs does not fit their type: {error}"
+            )
+
+    def _replay(self, entry: Entry) -> Any:
+        execution, event = self._execution, entry.event
+        try:
             if isinstance(event, events.Returned):
                 return self._restore(entry, event.types)
         except InvalidValue as error:
@@ -272,10 +284,10 @@ class Step(Call):
         if error is not None and (execution.is_over or execution.interruption):  # not the step's own failure
             self._record_costs([self._usage.fields])
             raise error
-        changes = None if is_cancelled else self._changes()
+        changes = self._changes()
         call.check = self.inputs.check()
         if is_cancelled:
-            event = events.Abandoned(call, was_cancelled, seconds=execution.run_seconds())
+            event = events.Abandoned(call, was_cancelled, changes, seconds=execution.run_seconds())
             return self._append(event, None, error), None
         if error is not None:
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)

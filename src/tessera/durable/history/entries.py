@@ -116,6 +116,13 @@ class Abandoned(End):
     seconds: float = 0
 
 
+class Amended(Event):
+    """Other branches changed a step's inputs between the entry `key` and its delivery."""
+
+    key: str
+    changes: list[Any] | str | None
+
+
 class Relied(Event):
     """An effect is about to start in response to these setbacks, so they can never be withdrawn."""
 
@@ -161,6 +168,7 @@ AnyEvent = (
     | Raised
     | Expired
     | Abandoned
+    | Amended
     | Relied
     | Withdrawn
     | AttemptFailed

@@ -129,6 +129,8 @@ class History:
                 self.record_of(call, entry.name).start = entry
             case events.Retried(call):
                 self.record_of(call, entry.name).retries += 1
+            case events.Amended(key, changes) if isinstance(end := self._by_key[key].event, events.End):
+                end.changes = changes
             case events.Relied(keys):
                 self.setbacks &= ~self.bits(keys)
             case events.Withdrawn(keys):

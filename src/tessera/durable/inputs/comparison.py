@@ -116,7 +116,7 @@ class Inputs:
     @property
     def has_surroundings(self) -> bool:
         """True if calls can differ in more than `digest` covers."""
-        return bool(self._around.captured or self._around.telling)
+        return bool(self._around.captured or self._around.telling or self._around.item)
 
     def difference(self, exact: str, check: dict[str, Any] | None) -> str | None:
         """Describe how these inputs differ from a recorded call's, or return None if its result is valid."""

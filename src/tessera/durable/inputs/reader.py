@@ -15,7 +15,14 @@ from types import BuiltinMethodType, FrameType, FunctionType, MethodType, Method
 from typing import Any, Final
 
 from tessera.durable.inputs.comparison import Inputs, Surroundings
-from tessera.durable.inputs.lifetimes import Lifetimes, encloses, loop_items, names_in, run_frames
+from tessera.durable.inputs.lifetimes import (
+    Lifetimes,
+    encloses,
+    incidental_variables,
+    loop_items,
+    names_in,
+    run_frames,
+)
 from tessera.durable.inputs.objects import CREDENTIAL, SCALARS, cells_of, is_own_module
 from tessera.durable.inputs.snapshot import Snapshot, hash_of, is_simple, name_of
 from tessera.durable.inputs.traits import TRAIT_CHARS, traits_of
@@ -133,6 +140,10 @@ class _Call:
         home = code.co_qualname.rpartition(".")[0]
         is_near_task = bool(outer) or (task is not None and task.co_qualname.startswith(f"{home}."))
         for name, cell in cells_of(function).items():
+            owners = [scope for scope in outer if name in scope.co_cellvars]
+            is_constant = bool(owners) and name not in names_in(code).assigned
+            if is_constant and all(name in incidental_variables(scope) for scope in owners):
+                continue
             if is_near_task and id(cell) in older:
                 continue
             is_local = any(name not in scope.co_freevars for scope in outer)
