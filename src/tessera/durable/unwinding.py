@@ -15,8 +15,9 @@ from tessera.worker.children import causes
 
 def is_cancelling() -> bool:
     """Return True if the caller is handling a cancellation."""
-    error = sys.exception()
-    return error is not None and any(isinstance(each, asyncio.CancelledError) for each in causes(error))
+    errors = [] if (error := sys.exception()) is None else list(causes(error))
+    timeouts = [each.__cause__ for each in errors if isinstance(each, TimeoutError)]
+    return any(isinstance(each, asyncio.CancelledError) and each not in timeouts for each in errors)
 
 
 def passing_exception() -> BaseException | None:

@@ -34,7 +34,7 @@ class Replay:
         self._missing = deque(record for record in records if record.first)
         self.unclaimed = {record: None for record in self._missing if record.identity.kind != "timer"}
         self.delivered = -1
-        self._claimed: set[Record] = set()
+        self._claimed: dict[Record, str] = {}  # with the ordinal of the call
         self._reused: dict[tuple[str, str], Record] = {}
         self._index: defaultdict[tuple[str, ...], dict[Record, None]] = defaultdict(dict)
         for record in (*self._missing, *(record for record in records if not record.first)):
@@ -122,6 +122,10 @@ class Replay:
             record = call.record = history.record_of(call.identify(key, self._outer), call.name)
         return record
 
+    def is_in_place(self, record: Record) -> bool:
+        """Return True if this run has made a recorded call at its original position."""
+        return self._claimed.get(record) == record.identity.ordinal
+
     def is_unreached(self, label: str) -> bool:
         """Return True if a call with `label` has an entry, and this run has not made it."""
         return any(each.first for each in self._find("label", label))
@@ -162,7 +166,7 @@ class Replay:
                 if call.adopt(record, self._history):
                     break
         for record in tried:
-            self._claimed.add(record)
+            self._claimed[record] = call.ordinal
             self.unclaimed.pop(record, None)
             for key in _index_keys(record):
                 self._index[key].pop(record, None)

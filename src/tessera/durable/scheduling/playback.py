@@ -92,7 +92,9 @@ class Playback:
         guarded, latest = self._execution.history.records.get(entry.event.during), timer.branch.latest
         if latest is not None and latest in self._held and guarded in self._replay.unclaimed:
             self._claim([latest], self._replay.search)
-        return guarded is None or guarded.first is None or (latest is not None and latest.record is guarded)
+        if guarded is None or guarded.first is None or self._replay.is_in_place(guarded):
+            return True
+        return latest is not None and latest.record is guarded
 
     def _resolve_stall(self, limit: float) -> bool:
         """Handle the recorded calls before `limit` that the function has not made.

@@ -51,6 +51,7 @@ class Scheduler:
         self._playback: Playback | None = None
         self._early: deque[Timer] = deque(maxlen=RECORDED_TICKS_MAX)  # fired before the history was open
         self._is_winding_down = False  # only clean-up may start
+        self._cancelled: set[Task] = set()
         self._postponed_since: float | None = None
         self.branches, self.scheduled, self.wake = turns.branches, turns.scheduled, turns.wake
         self.ended: asyncio.Future[None] = turns.loop.create_future()
@@ -78,7 +79,7 @@ class Scheduler:
             entry = await self._replayed(call)
         if entry is None:
             if self._is_unwanted(call):
-                raise asyncio.CancelledError
+                await self._turns.block(call)  # until it is cancelled
             # A wrong prediction would disturb the steps that are running.
             if call.passing and not (execution.running and self.branches.may_catch()):
                 execution.postpone_cleanup(call)
@@ -261,8 +262,23 @@ class Scheduler:
         return False
 
     def _cancel_unwanted(self) -> bool:
-        futures = [future for call, (future, _) in self._turns.blocked.items() if self._is_unwanted(call)]
-        return bool([future for future in futures if future.cancel()])
+        """Cancel the branches that wait to do more than clean up. Return False if there are none."""
+        turns = self._turns
+        unwanted = [each for call, each in turns.blocked.items() if self._is_unwanted(call)]
+        if not unwanted:
+            return False
+        tasks = {
+            branch: task
+            for task, branch in self.branches.by_task.items()
+            if task not in self._cancelled and not task.cancelling()
+        }
+        lineages = ([*filter(None, map(tasks.get, self.branches.of(task).lineage()))] for _, task in unwanted)
+        outermost = dict.fromkeys(lineage[-1] for lineage in lineages if lineage)
+        self._cancelled.update(outermost)
+        for each in outermost or [future for future, _ in unwanted]:
+            each.cancel()
+        self.wake()
+        return True
 
     def _is_unwinding(self) -> bool:
         running = list(self._execution.running.items())
