@@ -16,7 +16,7 @@ SLOW = {
     "rapidfuzz", "rich", "ssl", "subprocess", "urllib.request", "uvicorn", "zoneinfo",
 }  # fmt: skip
 ALWAYS = {"cli", "core", "handover", "library", "queue"}  # includes the models that the library refers to
-ON_A_FILE = ALWAYS | {"limits", "lineage", "access", "lite", "records", "schedules", "storage"}
+ON_A_FILE = ALWAYS | {"limits", "lineage", "access", "lite", "records", "schedules", "storage", "waits"}
 PRINT_MODULES = """
 import sys
 from tessera.cli.main import main

@@ -298,7 +298,7 @@ def path_and_fields(data: OperationData, row: Row) -> tuple[str, dict[str, Any]]
 def call_operation(data: OperationData, row: Row, key: str | None) -> Reply:
     """Call an operation with the given key."""
     path, fields = path_and_fields(data, row)
-    body = None if row.reads else fields.pop("bytes", fields)
+    body = None if row.method == "GET" else fields.pop("bytes", fields)
     query = {**({} if body is fields else fields), **({row.flag: "true"} if row.flag is not None else {})}
     path += f"?{urlencode(query)}" if query else ""
     headers = {"idempotency-key": f"key-{next(_numbers)}"} if row.name == "submit" else {}

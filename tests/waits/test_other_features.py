@@ -102,11 +102,12 @@ def test_the_web_ui_shows_every_open_question(tmp_path: Path) -> None:
         store.update_waits("t", 1, questions=questions[1:], suspend=True)
         gone, first, second = (f"/work/questions/{each.question_id}" for each in store.questions().questions)
 
-        for page in (ui.get("/work").text, ui.get("/admin/tasks/t").text):
-            assert [text in page for text in ("First?", second, first, gone)] == [True, True, False, False]
+        for page in (ui.get("/work"), ui.get("/admin/tasks/t")):
+            links = {attributes.get("href") for _, attributes in page.tags}
+            assert links & {"/work/tasks/t", gone, first, second} == {"/work/tasks/t", second}
         assert "no longer waits" in ui.get(gone).text
-        for park, text in ((2, "First?"), (3, "Second?")):
-            page = ui.get("/work/tasks/t").text
-            assert text in page
-            assert f'name="park" value="{park}"' in page
-            store.resume("t", True, park)
+        for text in ("First?", "Second?"):
+            page = ui.get("/work/tasks/t")
+            assert text in page.text
+            ui.post("/work/tasks/t", {**page.form("/work/tasks/t"), "input": text})
+        assert [each.answer for each in store.questions().questions] == [None, "First?", "Second?"]

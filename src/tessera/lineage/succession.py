@@ -20,7 +20,8 @@ from tessera.lineage.cleanups import SUPERSEDED
 from tessera.lineage.links import waiters_of
 from tessera.lineage.rows import SavedState
 from tessera.lineage.selection import Selected, Selection
-from tessera.queue import cancel, tasks, transitions
+from tessera.queue import tasks, transitions
+from tessera.queue.cancel import plan_cancellation, write_cancellation
 from tessera.queue.transitions import NewTask
 from tessera.storage.port import Transaction
 from tessera.waits import suspensions
@@ -58,9 +59,7 @@ class Succession:
         self._new = [self._inherit(item) for item in selected]
         superseded = selection.cleanups.superseded.values()
         self._failed_cleanups = [row for row in superseded if row.state in FAILED]
-        self._cancellation = cancel.plan_cancellation(
-            tx, [row for row in superseded if row.state not in ENDED]
-        )
+        self._cancellation = plan_cancellation(tx, [row for row in superseded if row.state not in ENDED])
         saved: list[SavedState] = (
             tx.all("saved_state_of", serials=json_text([*continued])) if continued else []
         )
@@ -89,7 +88,7 @@ class Succession:
         waiters = [
             replace(each, task=saved.get(each.task.serial, each.task)) for each in self._cancellation.waiters
         ]
-        cancel.write_cancellation(tx, replace(self._cancellation, waiters=waiters), SUPERSEDED, key_id)
+        write_cancellation(tx, replace(self._cancellation, waiters=waiters), SUPERSEDED, key_id)
         data = {
             item.new.task_id: json_text(
                 {**(event_data if item.is_listed else {}), "requeued_from": item.task_id}

@@ -13,7 +13,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.states import ENDED
-from tessera.queue import cancel, cancelled_jobs, dependencies
+from tessera.queue import cancelled_jobs, dependencies
+from tessera.queue.cancel import cancel_under
 from tessera.queue.dependencies import Waiter
 from tessera.queue.rows import Descendant, TaskRow
 from tessera.storage.port import Transaction
@@ -75,7 +76,7 @@ def write(tx: Transaction, planned: Endings) -> None:
     """Cancel the unfinished descendants, and unblock the waiting tasks."""
     if planned.orphans:
         for task_id, descendants in planned.under.items():
-            cancel.cancel_under(tx, None, descendants, PARENT_ENDED, root=task_id)
+            cancel_under(tx, None, descendants, PARENT_ENDED, root=task_id)
         cleanup.write(tx, planned.cleanups, PARENT_ENDED, None)
         cancelled_jobs.request_stop(tx, planned.running, planned.orphans, None)
     if planned.waiters:

@@ -14,7 +14,8 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DONE, ENDED
 from tessera.core.timestamps import rfc3339_or_none
 from tessera.lineage.lineages import Lineages
-from tessera.queue import cancel, split, tasks
+from tessera.queue import split, tasks
+from tessera.queue.cancel import plan_cancellation, write_cancellation
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.waits.models import UpdateWaits, WaitGroup
@@ -45,7 +46,7 @@ class GroupChanges:
         for task_id, (origin, row) in existing.items():
             members[origin] = MemberRow(origin, group_of[task_id], row.serial, row.state, row.updated_at)
         stopped = {row.child for row in members.values() if row.name in unwanted and row.state not in ENDED}
-        planned = cancel.plan_cancellation(tx, list(tasks.numbered(tx, stopped).values()))
+        planned = plan_cancellation(tx, list(tasks.numbered(tx, stopped).values()))
         others = [waiter for waiter in planned.waiters if waiter.task.serial != parent.serial]
         self._cancellation = replace(planned, waiters=others)  # the caller saves the parent's row
 
@@ -73,7 +74,7 @@ class GroupChanges:
 
     def write(self, tx: Transaction, key_id: str | None) -> None:
         """Cancel and create the children, and store their groups. The parent's row is not saved."""
-        cancel.write_cancellation(tx, self._cancellation, NOT_AWAITED, key_id)
+        write_cancellation(tx, self._cancellation, NOT_AWAITED, key_id)
         if self._children is not None:
             self._children.write(tx, key_id)
         if self._joined:

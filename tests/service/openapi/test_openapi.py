@@ -71,7 +71,7 @@ def test_every_operation_is_documented(name: str) -> None:
     else:
         assert row.flag in parameters
     body: set[str] = set()
-    if row.body == "json" and not row.reads:
+    if row.body == "json" and row.method != "GET":
         (content,) = operation["requestBody"]["content"].values()
         body = set(resolve(content["schema"])["properties"])
     fields = set(row.ask.__struct_fields__) - ({"content_type"} if row.body == "bytes" else set())

@@ -49,7 +49,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "get_blob": "Forbidden NotFound RangeNotSatisfiable Unavailable",
     "get_object": "Forbidden NotFound RangeNotSatisfiable Unavailable",
     "get_record": "Forbidden NotFound",
-    "group_results": "Forbidden NotFound",
+    "group_results": "Forbidden NotFound Unavailable",
     "handover": "Forbidden NotFound",
     "heartbeat": "Forbidden NotFound ScopeDenied StaleLease",
     "import_entries": "ScopeDenied",
