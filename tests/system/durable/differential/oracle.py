@@ -172,7 +172,8 @@ class PlainRun(SeededLoop):
             self._differ(f"observes {self.trace}")
         if self._main.done() and not self._has_returned:
             self._has_returned = True
-            if (result := None if self._main.exception() else self._main.result()) != self._durable.result:
+            has_failed = self._main.cancelled() or self._main.exception()
+            if (result := None if has_failed else self._main.result()) != self._durable.result:
                 self._differ(f"returns {result}")
             self._events.append(Event("the shutdown", 0, lambda: False, self._cancel_leftovers))
 
