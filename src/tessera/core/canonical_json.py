@@ -175,8 +175,13 @@ def ordered_json(value: object) -> bytes:
 
     Raises `InvalidRequest` if the value is not plain JSON data.
     """
+    try:
+        if _decode_as_python(text := msgspec.json.encode(value)) == value:
+            return text
+    except (msgspec.MsgspecError, TypeError, ValueError, RecursionError):
+        pass  # `strict_json` finds the offending item
     strict_json(value)
-    import json  # imported lazily: few requests depend on the order
+    import json  # imported lazily: rarely needed
 
     encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
     try:

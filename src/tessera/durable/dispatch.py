@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -67,12 +67,19 @@ class Dispatcher:
         self.keys = legacy.Keys()
         self.assumed_patches: set[str] = set()  # decided before the history was open
         self.unfinished: list[Call] = []  # what an async function was awaiting when its run ended
-        self.reader = InputReader(execution.policy.function or function)
+        self._function = execution.policy.function or function
+        if execution.policy.takes_context:  # most other functions have no steps
+            self.reader = InputReader(self._function)
         self._thread = threading.get_ident()
         self._threads: dict[str, Branch] = {}
         self._explicit: dict[tuple[str, ...], Call] = {}
-        self._uses: Counter[Call] = Counter()
+        self._uses: dict[Call, int] = defaultdict(int)
         self._opening = asyncio.Lock()
+
+    @cached_property
+    def reader(self) -> InputReader:
+        """Reads the inputs of steps. What exists when it is created counts as long-lived state."""
+        return InputReader(self._function)
 
     @property
     def is_plain(self) -> bool:
@@ -121,7 +128,7 @@ class Dispatcher:
     def scheduler(self) -> Scheduler | None:
         """Return the scheduler of the calling code, or None if its calls are handled as they arrive."""
         loop = asyncio._get_running_loop()
-        if loop is None or inside.get() or threading.get_ident() != self._thread:
+        if loop is None or inside.get() or threading.get_ident() != self._thread or self.execution.is_over:
             return None
         if loop not in self.schedulers:
             self.schedulers[loop] = Scheduler(self.execution, self.waits, self.open)

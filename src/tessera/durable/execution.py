@@ -30,7 +30,7 @@ T = TypeVar("T")
 EFFECTS: Final = ("step", "question", "children")  # the kinds of call that the outside world notices
 
 
-@dataclass(frozen=True)
+@dataclass
 class Policy:
     """How to run a task function.
 
@@ -39,6 +39,7 @@ class Policy:
         will_retry: Tells whether an exception, after this many counted failures, leads to another attempt.
         function: The undecorated task function.
         encode_arguments: Converts positional and keyword arguments to a brief.
+        takes_context: True if the function has a parameter for its context.
         is_dry_run: Only replay. Nothing is written, and `EndOfHistory` is raised before any new work.
     """
 
@@ -46,6 +47,7 @@ class Policy:
     will_retry: Callable[[BaseException, float], bool] = lambda error, failures: getattr(error, "retry", True)
     function: Callable[..., Any] | None = None
     encode_arguments: Callable[[Any, Any], dict[str, Any]] = lambda args, kwargs: dict(kwargs)
+    takes_context: bool = True
     is_dry_run: bool = False
 
 

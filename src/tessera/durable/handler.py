@@ -56,8 +56,8 @@ class TaskHandler:
 
     def policy(self, lease: models.Lease) -> Policy:
         """Return how to run the task function under a lease."""
-        task = self._task
-        return Policy(task.on_change, partial(self._will_retry, lease), task.function, task.parameters.brief)
+        task, parameters, will_retry = self._task, self._task.parameters, partial(self._will_retry, lease)
+        return Policy(task.on_change, will_retry, task.function, parameters.brief, parameters.takes_context)
 
     def call(self, context: TaskContext | SyncTaskContext, *, may_leave: bool = False) -> Any:
         """Call the task function with its current arguments. Raise `Failed` if they are invalid.

@@ -41,6 +41,7 @@ class Parameters:
         self.is_async = is_async(function)
         self._check_kind()
         self._context = self._find_context()
+        self.takes_context = self._context is not None
         others = [each for each in self._full.parameters.values() if each.name != self._context]
         self.signature = self._full.replace(parameters=others)
         with suppress(NameError):  # the class may be defined further down in its module

@@ -95,6 +95,7 @@ async def _unwind(
     for task in filter(None, calls.execution.running.values()):
         task.cancel()
     requests = scheduler.close()
+    calls.schedulers.clear()
     if is_waiting:
         await asyncio.wait([main])
     return requests

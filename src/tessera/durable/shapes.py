@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
+from types import GenericAlias
 from typing import Any, NamedTuple
 
 import msgspec
@@ -23,7 +25,12 @@ class Shape:
     """Base class for objects that validate JSON and convert it to one Python type.
 
     Used directly, it represents `Any` and accepts all JSON unchanged.
+
+    Attributes:
+        plain: The type, if it is made only of JSON's types. msgspec then checks a whole value in one call.
     """
+
+    plain: Any = None
 
     def decode(self, data: Any) -> Any:
         """Convert plain JSON to a value, or raise `InvalidValue`."""
@@ -42,10 +49,11 @@ class Scalar(Shape):
 
     def __init__(self, hint: Any) -> None:
         self.hint = hint
+        self.plain = hint if hint in (str, int, float, bool) else None
 
     def decode(self, data: Any) -> Any:
         try:
-            return msgspec.convert(data, self.hint)
+            return data if type(data) is self.plain else msgspec.convert(data, self.hint)
         except msgspec.ValidationError as error:
             reason = str(error).replace("`", "")
             if reason.startswith("Invalid enum value"):  # the message quotes the value, which may be private
@@ -100,9 +108,14 @@ class Array(Shape):
 
     def __init__(self, build: Callable[[Any], Any], item: Shape) -> None:
         self.build, self.item = build, item
+        if build is list and (inner := _plain_type(item)):
+            self.plain = GenericAlias(list, inner)
 
     def decode(self, data: Any) -> Any:
         _expect(data, list)
+        if self.plain:
+            with suppress(msgspec.ValidationError):  # the code below gives a better message
+                return msgspec.convert(data, self.plain)
         return _built(self.build, [_member(self.item, item, index) for index, item in enumerate(data)])
 
     def schema(self, outer: tuple[Shape, ...]) -> Schema:
@@ -114,6 +127,8 @@ class Dictionary(Shape):
 
     def __init__(self, key: Shape, item: Shape) -> None:
         self.key, self.item = key, item
+        if _plain_type(key) in (str, Any) and (inner := _plain_type(item)):
+            self.plain = GenericAlias(dict, (str, inner))
 
     def decode(self, data: Any) -> Any:
         _expect(data, dict)
@@ -225,6 +240,10 @@ class Alias(Shape):
 
     def schema(self, outer: tuple[Shape, ...]) -> Schema:
         return {} if self in outer else self.inner.schema((*outer, self))
+
+
+def _plain_type(shape: Shape) -> Any:
+    return Any if type(shape) is Shape else shape.plain
 
 
 def _fit(value: object, data: Any) -> tuple[bool, int]:

@@ -221,20 +221,23 @@ class Step(Call):
             yield
             return
         self._execution.running[self] = task
+        token = loop_hooks.current_run.set(None)
         try:
-            with loop_hooks.paused():
-                yield
+            yield
         finally:
+            loop_hooks.current_run.reset(token)
             del self._execution.running[self]
-            scheduler.wake()
+            if not scheduler.is_sequential or self._execution.interruption:
+                scheduler.wake()
 
     @contextmanager
     def _attempt(self) -> Iterator[partial[Any]]:
         """Context manager that yields the function to call, and measures the call."""
         execution, key, test = self._execution, self.identity.key, interceptor.get()
         execution.check()
-        with execution.interrupting():
-            execution.worker.check()
+        if execution.worker.lost or execution.worker.stopping:
+            with execution.interrupting():
+                execution.worker.check()
         execution.has_run_step = True
         step = RunningStep(key, self.name, self._idempotency_key, self._usage)
         tokens, start_us = (

@@ -14,6 +14,7 @@ The copy may differ only in these ways:
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import inspect
 from collections import deque
@@ -44,6 +45,7 @@ __all__ = [
 ]
 
 _SEQUENCES: Final = (list, tuple, deque)
+_JSON_TYPES: Final = {dict, list, str, int, float, bool, type(None)}
 _SUBSCHEMAS: Final = ("items", "prefixItems", "anyOf", "oneOf", "additionalProperties")
 _return_hints: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
 
@@ -85,6 +87,8 @@ def round_trip(value: object, shape: Shape) -> tuple[Any, Any]:
     Raises:
         InvalidValue: `value` does not have the type that `shape` describes, or the copy differs from `value`.
     """
+    if shape.plain is not None and (data := _copy_if_json(value)) and (copy := decode(data, shape)) == data:
+        return data, copy
     data = plain_json(value)
     try:
         return data, _faithful_copy(value, data, shape)
@@ -137,6 +141,17 @@ def fingerprint(value: object) -> tuple[str, list[object]]:
     opaque: list[object] = []
     text = msgspec.json.encode(_outline(value, opaque, set()))
     return hashlib.sha256(text).hexdigest(), opaque
+
+
+def _copy_if_json(value: object) -> Any:
+    """Return a copy of a value that consists only of JSON's types, or None. No Python code visits items."""
+    try:
+        copy, level = msgspec.json.decode(msgspec.json.encode(value)), [value]
+    except (TypeError, ValueError, RecursionError):
+        return None
+    while level and set(map(type, level)) <= _JSON_TYPES:
+        level = gc.get_referents(*level)
+    return None if level or copy != value else copy
 
 
 def _shape(hint: Any) -> Shape:

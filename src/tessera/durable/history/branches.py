@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterator
 from itertools import islice
 from types import FrameType
@@ -35,7 +35,7 @@ class Branch:
         self.latest: Any = None
         self.seen: int = 0 if parent is None else parent.observe()
         self.is_cleanup: bool = parent is not None and parent.is_cleanup
-        self._counts: Counter[str] = Counter()
+        self._counts: dict[str, int] = defaultdict(int)
         self._failed: list[tuple[asyncio.Task[Any], int]] = []
 
     def next_call(self) -> str:

@@ -5,7 +5,7 @@ The rows are converted on every load and never rewritten. New entries follow the
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextvars import ContextVar
 from itertools import islice
@@ -26,7 +26,7 @@ class Keys:
     """Numbers the uses of an identity in one run, as the first format did for every key."""
 
     def __init__(self) -> None:
-        self._occurrences: Counter[str] = Counter()
+        self._occurrences: dict[str, int] = defaultdict(int)
 
     def next(self, *identity: object) -> str:
         """Return a hash of `identity`, followed by the number of times that it has been used."""

@@ -7,7 +7,7 @@ stays open until an effect relies on it. When the function fails, its open setba
 from __future__ import annotations
 
 import threading
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -64,7 +64,7 @@ class History:
         self._save = save
         self._by_key: dict[str, Entry] = {}
         self._by_outer: defaultdict[str, list[Record]] = defaultdict(list)
-        self._occurrences: Counter[str] = Counter()
+        self._occurrences: dict[str, int] = defaultdict(int)
 
     def load(self, entries: Iterable[Entry]) -> None:
         """Add the entries that earlier runs stored."""

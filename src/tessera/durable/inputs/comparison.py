@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import cache, partial
 from typing import Any, Final
 
 from tessera.durable.inputs import patches
@@ -146,10 +145,9 @@ class Inputs:
 
 def _hasher(classes: Sequence[Sequence[str]]) -> Callable[[Any], str]:
     """Return a hash function for outlines that ignores defaulted fields which `classes` did not have."""
-    recorded_fields = cache(partial(_recorded_fields, classes))
 
     def view(node: Node) -> Any:
-        known = () if node.defaulted is None else recorded_fields(node.name, frozenset(node.fields))
+        known = _recorded_fields(classes, node.name, frozenset(node.fields)) if node.defaulted else ()
         return without_defaults(node) | {name: node.fields[name] for name in known}
 
     return lambda outline: hash_of(outline, view)[:HASH_CHARS]

@@ -16,10 +16,13 @@ from tessera.core.plain_json import fields_of
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.objects import CREDENTIAL, SCALARS, is_array, is_own_class, members_of
 from tessera.durable.inputs.snapshot import Snapshot, hash_of
+from tessera.durable.stored.objects import flat_fields
 
 
 def find(snapshot: Snapshot, lifetimes: Lifetimes, seen: set[int]) -> Iterator[list[Any]]:
     """Yield patches for the changes since `snapshot`, outer objects first. `seen` holds visited ids."""
+    if (flat := flat_fields(snapshot.value)) is not None and flat == snapshot.before.get(id(snapshot.value)):
+        return
     before = dict(snapshot.before)
     for containers, copies in snapshot.plain.values():
         if not _are_equal(containers, copies):

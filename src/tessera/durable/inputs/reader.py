@@ -57,7 +57,8 @@ class InputReader:
         for label, value in explicit.items():
             if not is_simple(value):
                 explicit[label] = call.add_argument(label, value)
-        inputs = Inputs(explicit, call.complete())
+        is_only_data = is_bare and not call.owners
+        inputs = Inputs(explicit, call.around if is_only_data else call.complete())
         for label, snapshot in call.around.watched.items():
             if snapshot.before or snapshot.plain:
                 branch, first = self._first_use(snapshot)
@@ -71,8 +72,9 @@ class InputReader:
         """Return the branch that first gave a recently used object to a step, and the object's state then."""
         uses, key = self._first_uses, id(snapshot.value)
         first = uses[key] = uses.pop(key, None) or (_branch(), snapshot)
-        for oldest in list(uses)[:-RECENT_OBJECTS_MAX]:
-            uses.pop(oldest, None)
+        if len(uses) > 2 * RECENT_OBJECTS_MAX:
+            for oldest in list(uses)[:-RECENT_OBJECTS_MAX]:
+                uses.pop(oldest, None)
         return first
 
     def _compare_with_first(self, key: tuple[str, str], call: _Call) -> None:
@@ -199,6 +201,4 @@ def _defaults(function: FunctionType) -> dict[str, Any]:
 
 
 def _branch() -> int:
-    with suppress(RuntimeError):
-        return id(asyncio.current_task())
-    return threading.get_ident()
+    return id(asyncio.current_task()) if asyncio._get_running_loop() else threading.get_ident()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import gc
 import hashlib
 import inspect
@@ -10,6 +11,7 @@ import re
 from collections import ChainMap, UserDict, deque
 from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
+from copy import copy
 from enum import Enum
 from fractions import Fraction
 from functools import partial
@@ -29,6 +31,7 @@ from tessera.durable.inputs.objects import (
     is_own_class,
     members_of,
 )
+from tessera.durable.stored.objects import flat_fields
 
 # Data in explicit arguments is always read completely. This bounds everything else.
 READ_VALUES_MAX: Final = 5_000
@@ -116,6 +119,9 @@ class Snapshot:
 
     def _outline(self, value: Any, is_explicit: bool, is_older: bool) -> Any:
         kind: Any = type(value)
+        if (flat := flat_fields(value)) is not None:
+            self.before[id(value)] = flat = dict(flat)
+            return self._node(value, flat, flat)
         read = partial(self._read, is_explicit=is_explicit)
         if kind in _PLAIN and (is_explicit or self._budget) and (encoded := self._read_plain(value)):
             self._spend(len(encoded) // _BYTES_PER_VALUE, is_explicit)
@@ -163,13 +169,16 @@ class Snapshot:
             encoded = _encode(value)
         except (TypeError, ValueError, OverflowError, RecursionError):
             return None
-        containers, level = [], [value]
+        containers: list[Any] = []
+        copies: list[Any] = []
+        level = [value]
         while not (kinds := set(map(type, level))) <= SCALARS:
             if not kinds <= _PLAIN:
                 return None
-            containers += [item for item in level if type(item) not in SCALARS]
+            level = [item for item in level if type(item) not in SCALARS] if kinds & SCALARS else level
+            containers += level
+            copies += map(dict.copy if kinds == {dict} else copy, level)
             level = gc.get_referents(*level)
-        copies = [item if type(item) is tuple else item.copy() for item in containers]
         self.plain[id(value)] = containers, copies
         return encoded
 
@@ -177,12 +186,16 @@ class Snapshot:
         self.before[id(value)] = members = members_of(value)
         for name in members.keys() - fields.keys():  # private attributes can be changed, but are not compared
             self._read(members[name], False)
+        return self._node(
+            value, fields, {name: self._read(item, is_explicit) for name, item in fields.items()}
+        )
+
+    def _node(self, value: Any, fields: dict[str, Any], outlines: dict[str, Any]) -> Node:
         self.classes.add((type(value).__name__, *sorted(fields)))
         defaults = defaults_of(value.__class__)
         defaulted = {
             name for name in fields if name in defaults and _is_default(fields[name], defaults[name])
         }
-        outlines = {name: self._read(item, is_explicit) for name, item in fields.items()}
         return Node(type(value).__name__, outlines, defaulted)
 
     def _read_object(self, value: Any) -> Node:
@@ -229,6 +242,8 @@ def _order(outline: Any) -> tuple[str, str]:
 
 
 def _is_default(value: Any, default: Any) -> bool:
+    if default is dataclasses.MISSING:
+        return False
     with suppress(Exception):  # an array compares item by item
         return default is GENERATED or value is default or (value == default) is True
     return False

@@ -71,7 +71,7 @@ class Scheduler:
         if playback is not None and call.record is None:
             with execution.history.lock:
                 execution.replay.match(call)
-        if playback is not None and playback.is_next(call) and (call.end is None or self._is_sequential):
+        if playback is not None and playback.is_next(call) and (call.end is None or self.is_sequential):
             entry = call.end and self._deliver_now(call, call.end)
         else:
             if playback is not None:
@@ -90,12 +90,17 @@ class Scheduler:
 
     async def deliver(self, call: Call, entry: Entry) -> None:
         """Wait until a step's new outcome is durable, and its turn has come."""
-        if not self._is_sequential:
+        if not self.is_sequential:
             self._live.inbox.append((call, entry))
             await self._turns.block(call)
             return
-        with loop_hooks.paused():
-            await self._execution.on_loop(self._execution.journal.flush())
+        token = loop_hooks.current_run.set(None)
+        try:
+            await self._execution.journal.flush()
+        except Exception as error:
+            self._execution.interrupt(error)
+        finally:
+            loop_hooks.current_run.reset(token)
         self._deliver_now(call, entry)
 
     async def wait(self, wait: Wait) -> Entry:
@@ -161,7 +166,7 @@ class Scheduler:
         return list(self._turns.blocked)
 
     @property
-    def _is_sequential(self) -> bool:
+    def is_sequential(self) -> bool:
         """True if nothing can happen beside the running branch, so that there is no order to keep."""
         is_alone = len(self.branches.by_task) == 1 and self.main in self.branches.by_task
         return is_alone and not (self._turns.timers or self._live.inbox)

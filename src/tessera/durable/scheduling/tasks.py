@@ -29,7 +29,7 @@ class Branches:
     def __init__(self, execution: Execution, on_finish: Callable[[], None]) -> None:
         self.by_task: dict[Task, Branch] = {}
         self.jobs: dict[asyncio.Future[Any], Task] = {}  # in executors
-        self._execution, self._on_finish = execution, on_finish
+        self._execution, self.on_finish = execution, on_finish
         self._loop = asyncio.get_running_loop()
         self._awaited_since: dict[tuple[Branch, int], float | None] = {}  # None once patience has run out
 
@@ -104,4 +104,4 @@ class Branches:
         branch = self.by_task.pop(task)
         self._execution.labels.pop(branch.label, None)
         branch.finish(task)
-        self._on_finish()
+        self.on_finish()

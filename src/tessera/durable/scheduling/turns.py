@@ -111,6 +111,7 @@ class Turns:
     def close(self) -> None:
         """Stop taking turns."""
         self.is_closed = True
+        self._advance = self.branches.on_finish = lambda: None  # frees the run without the cycle collector
         if self._reminder is not None:
             self._reminder.cancel()
 
@@ -121,5 +122,4 @@ class Turns:
             self.loop.call_soon(self._check, spins + 1, context=self.context)
             return
         self._is_checking, self.cause = False, 0
-        if not self.is_closed:
-            self._advance()
+        self._advance()

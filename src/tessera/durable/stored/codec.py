@@ -9,14 +9,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from math import isfinite
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from tessera.core.plain_json import InvalidValue
-from tessera.durable.stored import changes
+from tessera.durable.stored import changes, custom, objects
 from tessera.durable.stored.reader import Reader
 from tessera.durable.stored.writer import CIRCULAR, Writer
+
+_CLASSES_CACHED_MAX: Final = 1_024
+_flat_types: dict[type, Any] = {}
 
 
 def dump(value: Any, hint: Any = Any, *, private: bool = False) -> tuple[Any, Any, Any]:
@@ -34,6 +37,25 @@ def dump(value: Any, hint: Any = Any, *, private: bool = False) -> tuple[Any, An
     Raises:
         InvalidValue: The value cannot be stored.
     """
+    kind, fields = type(value), objects.flat_fields(value)
+    if fields is None or private or hint not in (Any, kind) or custom.registered:
+        return _dump(value, hint, private)
+    # Small records are common, and all those of one class have the same description.
+    if (types := _flat_types.get(kind)) is None:
+        if len(_flat_types) >= _CLASSES_CACHED_MAX:
+            _flat_types.clear()
+        types = _flat_types[kind] = _dump(value, Any, private)[1]
+    vars(copy := object.__new__(kind)).update(fields)
+    declared = objects.declared(kind) or {}
+    is_exact = all(type(item) is declared[name].hint for name, item in fields.items())
+    return (
+        dict(fields),
+        types | {"annotated": hint is kind and (is_exact or changes.has_type(copy, hint))},
+        copy,
+    )
+
+
+def _dump(value: Any, hint: Any, private: bool) -> tuple[Any, Any, Any]:
     try:
         if not private and _is_plain(value) and (hint is type(value) or changes.has_type(value, hint)):
             text = msgspec.json.encode(value)

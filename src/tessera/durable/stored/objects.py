@@ -106,6 +106,27 @@ def state_of(value: Any) -> dict[str, Any]:
     return state | {name: others[name] for name in others if name not in state and name != "__orig_class__"}
 
 
+def flat_fields(value: Any) -> dict[str, Any] | None:
+    """Return the fields of a dataclass that holds only integers, ASCII text and the like, or else None."""
+    kind: Any = type(value)
+    state = getattr(value, "__dict__", None) if _is_plain_dataclass(kind) else None
+    if state is None or list(state) != list(declared(kind) or ()):
+        return None
+    for item in state.values():
+        kind = type(item)
+        if not (
+            item.isascii() if kind is str else abs(item) < 2**53 if kind in (int, bool) else item is None
+        ):
+            return None
+    return state
+
+
+@lru_cache(maxsize=1024)
+def _is_plain_dataclass(kind: Any) -> bool:
+    is_dataclass = dataclasses.is_dataclass(kind) and not hasattr(kind, "__pydantic_fields__")
+    return is_dataclass and kind.__bases__ == (object,)
+
+
 def within(value: Any) -> Iterator[Any]:
     """Yield the objects with declared fields in a value, in an order that is the same for equal values."""
     if (members := fields_of(value)) is not None:

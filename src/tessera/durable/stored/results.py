@@ -18,7 +18,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import OUTPUT_BYTES_MAX
 from tessera.core.plain_json import InvalidValue
 from tessera.durable import values
-from tessera.durable.stored import changes, codec
+from tessera.durable.stored import changes, codec, objects
 
 if TYPE_CHECKING:
     from tessera.durable.parameters import Parameters
@@ -40,7 +40,7 @@ def pack(parameters: Parameters, value: Any) -> tuple[Any, Any]:
         value, text = _as_annotated(value, converted), _canonical(output)
     except InvalidValue as error:
         mismatch = error
-    if text and (value is None or type(value) in (str, bool)):
+    if text and _survives(value, converted):
         return output, None
     try:
         data, types, _ = codec.dump(value, hint)
@@ -80,6 +80,21 @@ def unpack(parameters: Parameters, output: Any, exact: Any) -> Any:
     except InvalidValue as error:
         raise error.inside("result") from None
     return value
+
+
+def _survives(value: Any, converted: Any) -> bool:
+    """Return True for the common values that canonical JSON is certain to keep as they are."""
+    kind = type(value)
+    if kind is not type(converted):
+        return False
+    if kind is list:
+        return all(map(_survives, value, converted))
+    if kind is dict:
+        is_sorted = all(type(key) is str and key.isascii() for key in value) and list(value) == sorted(value)
+        return is_sorted and all(_survives(item, converted[key]) for key, item in value.items())
+    if (fields := objects.flat_fields(value)) is not None:
+        return fields == objects.flat_fields(converted)
+    return abs(value) < 2**53 if kind is int else value is None or kind in (str, bool)
 
 
 def _as_annotated(value: Any, converted: Any) -> Any:
