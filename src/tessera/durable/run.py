@@ -96,8 +96,11 @@ async def _unwind(
         task.cancel()
     requests = scheduler.close()
     calls.schedulers.clear()
-    if is_waiting:
-        await asyncio.wait([main])
+    try:
+        if is_waiting:
+            await asyncio.wait([main])
+    finally:
+        scheduler.stop_observing()
     return requests
 
 
@@ -113,6 +116,7 @@ def _run_in_thread(function: Callable[[SyncTaskContext], Any], calls: Dispatcher
         current_run.reset(tokens[1])
         execution.is_over = True
         for scheduler in calls.schedulers.values():
+            scheduler.stop_observing()
             scheduler.close()
 
 

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import inspect
-import threading
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future, wait
+from collections.abc import Iterator
+from concurrent.futures import wait
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import Any, Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import values
+from tessera.durable import threads, values
 from tessera.durable.dispatch import Dispatcher, Inside, inside
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
@@ -182,7 +180,7 @@ class Step(Call):
                 with self._attempt() as function:
                     async with timeout or nullcontext():
                         is_direct = is_async(inspect.unwrap(function.func))
-                        value = function() if is_direct else await asyncio.wrap_future(_in_thread(function))
+                        value = function() if is_direct else await threads.from_thread(function)
                         return await value if inspect.isawaitable(value) else value
             except Exception as error:
                 if timeout is not None and timeout.expired() and type(error) is TimeoutError:
@@ -200,8 +198,10 @@ class Step(Call):
             try:
                 with self._attempt() as function, loop_hooks.paused():
                     if seconds is None:
-                        return _completed(function)
-                    if wait([future := _in_thread(partial(_completed, function))], seconds).not_done:
+                        return threads.completed(function)
+                    if wait(
+                        [future := threads.in_thread(partial(threads.completed, function))], seconds
+                    ).not_done:
                         raise self._timeout()
                     return future.result()
             except Exception as error:
@@ -325,29 +325,3 @@ class Step(Call):
         journal, usage, self._usage = self._execution.journal, self._usage, Usage()
         for fields in filter(None, (*costs, *usage.other_models.values())):
             journal.add({"key": journal.new_key(), "name": "cost", **fields})
-
-
-def _completed(function: Callable[[], Any]) -> Any:
-    value = function()
-    return asyncio.run(value) if inspect.iscoroutine(value) else value
-
-
-def _in_thread(function: Callable[[], Any]) -> Future[Any]:
-    """Run a function in a new daemon thread.
-
-    This avoids `asyncio.to_thread`, whose small thread pool would limit concurrent LLM calls and delay the
-    worker's shutdown.
-    """
-    future: Future[Any] = Future()
-
-    def run() -> None:
-        if future.set_running_or_notify_cancel():
-            try:
-                future.set_result(function())
-            except (StopIteration, SystemExit) as error:  # these would hang or stop the event loop
-                future.set_exception(RuntimeError(f"{type(error).__name__}: {error}"))
-            except BaseException as error:  # raised in the caller
-                future.set_exception(error)
-
-    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
-    return future

@@ -62,7 +62,7 @@ class Playback:
             self._deliver()
             return True
         held, self._held = self._held, {}
-        for call in held:
+        for call in sorted(held, key=lambda call: call.passing is None):  # a clean-up may halt the others
             turns.resume(call, None)
         return bool(held)
 

@@ -21,6 +21,7 @@ from tessera.durable.scheduling.playback import RECHECK_SECONDS, Playback
 from tessera.durable.scheduling.tasks import Task
 from tessera.durable.scheduling.timers import RECORDED_TICKS_MAX, Timer
 from tessera.durable.scheduling.turns import Turns
+from tessera.durable.unwinding import is_cancelling
 from tessera.durable.waits.kinds import Wait
 from tessera.durable.waits.pending import PendingWaits
 
@@ -60,7 +61,7 @@ class Scheduler:
         else:  # default names are numbered in order of creation
             for task in sorted(asyncio.all_tasks(), key=lambda task: (len(task.get_name()), task.get_name())):
                 self.branches.of(task)
-        self._stop_observing = loop_hooks.observe(turns.loop, execution, self)
+        self.stop_observing = loop_hooks.observe(turns.loop, execution, self)
         if execution.is_open:
             self._start_playback()
 
@@ -71,7 +72,9 @@ class Scheduler:
         if playback is not None and call.record is None:
             with execution.history.lock:
                 execution.replay.match(call)
-        if playback is not None and playback.is_next(call) and (call.end is None or self.is_sequential):
+        # A setback in this turn may be about to end the function, and then nothing more should start.
+        may_start = call.end is None and not self._turns.cause & execution.history.setbacks
+        if playback is not None and playback.is_next(call) and (may_start or self.is_sequential):
             entry = call.end and self._deliver_now(call, call.end)
         else:
             if playback is not None:
@@ -130,7 +133,13 @@ class Scheduler:
         turns, task = self._turns, asyncio.current_task(self._turns.loop)
         if task is None or not (seconds := when - turns.loop.time()) < _FOREVER_SECONDS:
             return None
-        turns.timers[timer := Timer(self.branches.of(task), when, callback, context, self._forget)] = task
+        timer = Timer(self.branches.of(task), when, callback, context, self._forget)
+        if turns.is_closed:  # a pause in a `finally` block must not delay the suspension
+            if not timer.is_sleep or timer.slack_seconds or not (timer.branch.is_cleanup or is_cancelling()):
+                return None
+            timer.fire()
+            return timer
+        turns.timers[timer] = task
         timer.until_us = self._execution.now_us() + round(max(0.0, seconds) * SECOND_US)
         self._set(timer)
         return timer
@@ -145,7 +154,6 @@ class Scheduler:
         """Give the timers back to the loop, and cancel what still waits. Return the tasks to await."""
         turns = self._turns
         turns.close()
-        self._stop_observing()
         if turns.loop.is_closed():
             return []
         for timer in turns.timers:
@@ -177,7 +185,9 @@ class Scheduler:
         return bool(execution.interruption or execution.postponed) or execution.error is not None
 
     def _is_unwanted(self, call: Call) -> bool:
-        return self._is_winding_down and not call.is_cleanup and call.end is None
+        if not self._is_winding_down or call.is_cleanup:
+            return False
+        return call.end is None or (call.kind != "step" and isinstance(call.end.event, events.Abandoned))
 
     def _deliver_now(self, call: Call, entry: Entry) -> Entry:
         self._execution.deliver(call, entry)

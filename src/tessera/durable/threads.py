@@ -1,0 +1,53 @@
+"""Run the function of a step in its own thread."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any
+
+
+def completed(function: Callable[[], Any]) -> Any:
+    """Call a function, and run the coroutine that it may return."""
+    value = function()
+    return asyncio.run(value) if inspect.iscoroutine(value) else value
+
+
+async def from_thread(function: Callable[[], Any]) -> Any:
+    """Await the result of a function that runs in a new thread."""
+
+    def discard(done: Future[Any]) -> None:  # a lambda may have returned a coroutine
+        if not (done.cancelled() or done.exception()) and inspect.iscoroutine(result := done.result()):
+            result.close()
+
+    future = in_thread(function)
+    try:
+        return await asyncio.wrap_future(future)
+    except asyncio.CancelledError:
+        future.add_done_callback(discard)
+        raise
+
+
+def in_thread(function: Callable[[], Any]) -> Future[Any]:
+    """Run a function in a new daemon thread.
+
+    This avoids `asyncio.to_thread`, whose small thread pool would limit concurrent LLM calls and delay the
+    worker's shutdown.
+    """
+    future: Future[Any] = Future()
+
+    def run() -> None:
+        if future.set_running_or_notify_cancel():
+            try:
+                future.set_result(function())
+            except (StopIteration, SystemExit) as error:  # these would hang or stop the event loop
+                future.set_exception(RuntimeError(f"{type(error).__name__}: {error}"))
+            except BaseException as error:  # raised in the caller
+                future.set_exception(error)
+
+    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
+    return future
