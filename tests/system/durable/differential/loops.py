@@ -8,7 +8,9 @@ import selectors
 from collections.abc import Callable
 from contextvars import Context
 from random import Random
+from threading import Thread
 from typing import Any
+from unittest.mock import patch
 
 from tessera.testing import World
 
@@ -75,6 +77,23 @@ class VirtualLoop(SeededLoop):
 
     def time(self) -> float:
         return self._world.elapsed_us / 1e6
+
+    def run_forever(self) -> None:
+        """Pause the loop while a synchronous step's thread runs, so that the clock cannot overtake it."""
+        real_start = Thread.start
+
+        def run(thread: Thread) -> None:
+            real_start(thread)
+            thread.join()
+
+        def start(thread: Thread) -> None:
+            if thread.name == "tessera-checkpoint":  # lives as long as the store
+                real_start(thread)
+            else:
+                self.call_soon(run, thread, context=Context())
+
+        with patch.object(Thread, "start", start):
+            super().run_forever()
 
     def run_in_executor(self, executor: Any, function: Any, *args: Any) -> asyncio.Future[Any]:
         future = self.create_future()
