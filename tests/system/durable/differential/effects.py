@@ -35,9 +35,12 @@ class Trace:
         self._outside = outside
         self._has_ended = False
         self.entries: list[str] = []
+        self.shared_failures: set[str] = set()
         outside.begin(self)
 
     def digest(self) -> str:
+        """Summarise what all branches have observed, as state that they share."""
+        self.shared_failures |= {entry for entry in self.entries if " failed" in entry}
         return digest(self.entries)
 
     def note(self, seen: str, *values: object) -> str:
@@ -87,9 +90,19 @@ class EffectLog:
         self.violations: list[str] = []
         self.effects: defaultdict[str, list[Effect]] = defaultdict(list)
         self.questions: dict[str, Any] = {}
-        self.trace: list[str] = []  # of the latest run
+        self.traces: list[Trace] = []
         self.last_rerun = 0  # the position of the last replay for a clean-up that had awaited a retry
         self.last_retry = 0  # the position at which an attempt last failed or was interrupted
+
+    @property
+    def trace(self) -> list[str]:
+        """The observations of the latest run."""
+        return self.traces[-1].entries if self.traces else []
+
+    @property
+    def has_lost_shared_failure(self) -> bool:
+        """True if a caught failure reached a call through shared state, and a retry has withdrawn it."""
+        return bool(self.last_retry) and any(each.shared_failures - set(self.trace) for each in self.traces)
 
     def write(self, line: str) -> Moment:
         self.lines.append(f"{self.tick:3} {line}")
@@ -144,7 +157,7 @@ class Outside:
             if self.has_run:
                 self._log.last_rerun = moment.position
             self.has_run = True
-            self._log.trace = trace.entries
+            self._log.traces.append(trace)
 
     def question(self, request: Any) -> str:
         if self.is_alive:

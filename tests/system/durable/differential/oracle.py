@@ -47,11 +47,15 @@ class PlainContext:
         await asyncio.sleep(seconds)
 
     async def approval(self, request: Any, answer_type: Any, timeout: float | None = None) -> Any:
+        # Before Python 3.11.3, `asyncio.timeout` does not work in a task that was once cancelled.
+        answer = asyncio.create_task(self._module.outside.perform(request))
         try:
-            async with asyncio.timeout(timeout):
-                return answer_type(await self._module.outside.perform(request))
-        except TimeoutError:
-            raise ApprovalTimeout(request.label) from None
+            await asyncio.wait([answer], timeout=timeout)
+            if not answer.done():
+                raise ApprovalTimeout(request.label)
+            return answer_type(answer.result())
+        finally:
+            answer.cancel()
 
     async def call(self, task: Any, request: Any) -> Any:
         return await task(self, request)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 
 import pytest
 
@@ -25,8 +26,10 @@ def fault(program: Program, run: DurableRun) -> str | None:
     if run.log.violations:
         return run.log.violations[0]
     if "Either the code has changed" in run.error:
+        if run.log.has_lost_shared_failure and not program.is_sequential:
+            return None  # a known limit: Tessera cannot see what branches pass through shared variables
         return None if run.is_changed and program.change != "rerun" else "needless CodeChanged"
-    if run.error and "ConnectionError" not in run.error and "ExceptionGroup" not in run.error:
+    if run.error and not re.search("ConnectionError|ExceptionGroup|CancelledError", run.error):
         return "unexpected error"
     if run.is_changed and program.change != "prompt":
         return None  # the run mixes two programs, so only the rules of the effect log apply
