@@ -70,10 +70,11 @@ SOAK.machines := tests/swarm/test_machines.py
 SOAK.model := tests/system/model/%
 SOAK.powercut := tests/system/powercut/% tests/messages/% tests/system/crash/test_postgres.py
 SOAK.races := tests/system/race/% tests/system/cases/%
-SOAK.sizes := tests/system/sizes/% tests/system/durable/%
+SOAK.replay := tests/system/durable/differential/%
+SOAK.sizes := tests/system/sizes/% tests/system/durable/test_%
 SOAK.swarm := tests/swarm/%
 SOAK.year := tests/upkeep/test_year.py
-SOAK_PARTS := agents api crash forges kills landing machines model powercut races sizes swarm year
+SOAK_PARTS := agents api crash forges kills landing machines model powercut races replay sizes swarm year
 # The files that have a long form: by their own code, through Hypothesis, or through their directory's helpers.
 HAS_LONG_FORM = $(sort $(shell grep -rlE --include 'test_*.py' 'TESSERA_LONG|long_runs|@given' tests) \
 	$(foreach suite,cases durable model race sizes,$(wildcard tests/system/$(suite)/test_*.py)))
@@ -262,7 +263,7 @@ soak: test-tools  ## the long tests outside the parts that `make soak-PART` runs
 		--numprocesses $(PROCESSES) --dist loadfile
 
 # These parts are mostly the seeds of a few tests, so the processes share files.
-$(addprefix soak-,api crash forges kills landing machines powercut): soak-%: test-tools
+$(addprefix soak-,api crash forges kills landing machines powercut replay): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist load
 
 $(addprefix soak-,agents model races sizes): soak-%: test-tools

@@ -14,7 +14,11 @@ from tests.system.durable.differential.durable_run import DurableRun
 from tests.system.durable.differential.oracle import difference
 from tests.system.durable.differential.programs import Program
 
-SEEDS = [int(os.environ["TESSERA_SEED"])] if "TESSERA_SEED" in os.environ else range(5000 if LONG else 200)
+# Seeds with rare combinations, such as a timeout that ties with a result, or a failure under a semaphore.
+RARE = [160, 171, 252, 353, 501, 552, 929, 957, 1147, 1444, 1675, 1704, 2362, 3554, 4280, 4824, 4991]
+SEEDS = range(5000) if LONG else [*range(150), *RARE]
+if "TESSERA_SEED" in os.environ:
+    SEEDS = [int(os.environ["TESSERA_SEED"])]
 
 
 def fault(program: Program, run: DurableRun) -> str | None:
