@@ -223,3 +223,24 @@ def test_a_step_may_capture_the_time_a_new_id_or_a_temporary_directory(pipeline)
     pipeline.run(1)
 
     assert pipeline.result == "a1"
+
+
+def test_a_timeout_is_replayed_after_an_earlier_step_was_removed(pipeline):
+    names = ["a", "b"]
+
+    async def flow(context):
+        for name in names:
+            await context.step(name, pipeline.effect, name)
+        answer = asyncio.create_task(context.approval("Go?"))
+        done, _ = await asyncio.wait([answer], timeout=60)
+        await answer
+        await context.sleep(1)
+        return "in time" if done else "late"
+
+    pipeline.start(flow)
+    pipeline.run(60)
+    pipeline.answer("Go?")
+    names.remove("a")
+    pipeline.run(1)
+
+    assert pipeline.result == "late"

@@ -114,8 +114,12 @@ def _let_failures_stand(execution: Execution) -> None:
     if execution.postponed:
         history = execution.history
         since = history.members(history.setbacks >> execution.postponed_at << execution.postponed_at)
-        history.withdraw(sum(each.bit for each in since if not isinstance(each.event, events.Raised)))
+        history.withdraw(sum(each.bit for each in since if _is_interruption(each.event)))
         history.rely_on(execution.postponed)
+
+
+def _is_interruption(event: events.Event) -> bool:
+    return isinstance(event, events.Abandoned | events.Expired) and event.call.kind != "question"
 
 
 async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseException | None]:
@@ -142,13 +146,13 @@ async def _running_children(calls: Dispatcher) -> list[Wait]:
 
 
 def _unrelated_timeouts(execution: Execution, error: BaseException) -> int:
-    """Return the timeouts of long waits, if the function has failed for another reason."""
+    """Return the timers and questions that have expired, if the function has failed for another reason."""
     history = execution.history
     is_timeout = any(isinstance(each, TimeoutError) for each in _direct_causes(error))
     if is_timeout or not _entries_behind(execution, error):
         return 0
-    ends = (each.end for each in history.inside("") if each.start and each.end)
-    return sum(end.bit for end in ends if isinstance(end.event, events.Expired))
+    ends = (each for each in history.members(history.setbacks) if isinstance(each.event, events.Expired))
+    return sum(each.bit for each in ends)
 
 
 def _outdated_waits(execution: Execution) -> int:

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 from collections.abc import Iterator
 from concurrent.futures import wait
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -66,13 +66,13 @@ class Step(Call):
             await self._replay_cancellation(entry.event)
         task, scheduler = asyncio.current_task(), self._calls.scheduler()
         assert task is not None
-        cancellations, value, error = task.cancelling(), None, None
+        self.cancellations, value, error = task.cancelling(), None, None
         with self._occupying(task):
             try:
                 value = await self._attempts()
             except (Exception, asyncio.CancelledError) as raised:
                 error = raised
-            entry, result = self._record(value, error, task.cancelling() > cancellations)
+            entry, result = self._record(value, error, task.cancelling() > self.cancellations)
         try:
             if scheduler is not None:
                 await scheduler.deliver(self, entry)
@@ -175,16 +175,10 @@ class Step(Call):
         while True:
             if not execution.is_ready_for_effect:
                 await execution.on_loop(execution.prepare_effect())
-            timeout = None if seconds is None else asyncio.timeout(seconds)
             try:
                 with self._attempt() as function:
-                    async with timeout or nullcontext():
-                        is_direct = is_async(inspect.unwrap(function.func))
-                        value = function() if is_direct else await threads.from_thread(function)
-                        return await value if inspect.isawaitable(value) else value
+                    return await (_called(function) if seconds is None else self._within(seconds, function))
             except Exception as error:
-                if timeout is not None and timeout.expired() and type(error) is TimeoutError:
-                    error.args = self._timeout().args
                 if (pause := self._retry_pause(error)) is None:
                     raise
             await execution.on_loop(execution.journal.flush())
@@ -210,6 +204,20 @@ class Step(Call):
             execution.blocking(execution.journal.flush())
             with execution.interrupting():
                 execution.worker.wait(pause)
+
+    async def _within(self, seconds: float, function: partial[Any]) -> Any:
+        try:
+            async with asyncio.timeout(seconds) as timeout:
+                return await _called(function)
+        except (TimeoutError, asyncio.CancelledError) as error:
+            # Before Python 3.11.3, a timeout during a clean-up raises `CancelledError`.
+            if (
+                timeout.expired()
+                and (task := asyncio.current_task())
+                and task.cancelling() <= self.cancellations
+            ):
+                raise self._timeout() from error
+            raise
 
     def _timeout(self) -> TimeoutError:
         return TimeoutError(f"step {self.name!r} did not finish within {self._options.timeout:g} s")
@@ -325,3 +333,8 @@ class Step(Call):
         journal, usage, self._usage = self._execution.journal, self._usage, Usage()
         for fields in filter(None, (*costs, *usage.other_models.values())):
             journal.add({"key": journal.new_key(), "name": "cost", **fields})
+
+
+async def _called(function: partial[Any]) -> Any:
+    value = function() if is_async(inspect.unwrap(function.func)) else await threads.from_thread(function)
+    return await value if inspect.isawaitable(value) else value

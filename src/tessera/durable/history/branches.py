@@ -25,13 +25,14 @@ class Branch:
         path: A name derived from the start order. It survives a renamed function.
         calls: The number of steps and waits that the branch has begun.
         latest: The last of those, as a `Call`.
+        is_shifted: True if one of them was recorded at another position, as after removing a step.
         seen: The set of history entries that may have influenced the branch.
         is_cleanup: True if the branch was started by code that handles a cancellation.
     """
 
     def __init__(self, label: str = "", path: str = "", parent: Branch | None = None) -> None:
         self.label, self.path, self.parent = label, path, parent
-        self.calls = 0
+        self.calls, self.is_shifted = 0, False
         self.latest: Any = None
         self.seen: int = 0 if parent is None else parent.observe()
         self.is_cleanup: bool = parent is not None and parent.is_cleanup

@@ -24,6 +24,7 @@ class Call:
         is_cleanup: True if the caller is handling a cancellation.
         passing: The exception that the caller is cleaning up after, and will raise again.
         cancellation: What cancelled the call while it waited for its recorded outcome.
+        cancellations: How often the asyncio task of a step had been cancelled when the step started.
         after: The position of the entry that was delivered last before the call.
         seen: The set of entries that may have led to the call.
         record: The call's record, once it has been matched or has started.
@@ -35,7 +36,7 @@ class Call:
     passing: BaseException | None = None
     cancellation: BaseException | None = None
     after = -1
-    seen = 0
+    seen = cancellations = 0
     record: Record | None = None
 
     def __init__(self, kind: Kind, name: str, inputs: Inputs) -> None:

@@ -105,7 +105,7 @@ class Raised(End):
 
 
 class Expired(End):
-    """A timer fired, or a question timed out. `during` is the key of the branch's latest call."""
+    """A timer fired, or a question timed out. `during` is the key of the branch's unfinished call."""
 
     during: str = ""
 

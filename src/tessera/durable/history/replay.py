@@ -76,6 +76,14 @@ class Replay:
                 return True
         return False
 
+    def match_shifted(self, timer: Call) -> bool:
+        """Give a timer the first missing record, if that is the same timer at another position."""
+        if self.first_missing() == math.inf:
+            return False
+        record, branch = self._missing[0], timer.branch
+        is_same = (record.name, record.identity.branch) == (timer.name, branch.label)
+        return branch.is_shifted and is_same and self._claim_first(timer, [record])
+
     def reuse(self, call: Call) -> bool:
         """Give a call the record that has its name and place, although the inputs differ."""
         if (call.name, call.inputs.exact) in self._reused:
@@ -167,6 +175,7 @@ class Replay:
                     break
         for record in tried:
             self._claimed[record] = call.ordinal
+            call.branch.is_shifted |= record.identity.ordinal != call.ordinal
             self.unclaimed.pop(record, None)
             for key in _index_keys(record):
                 self._index[key].pop(record, None)

@@ -71,7 +71,7 @@ class InputReader:
     def _first_use(self, snapshot: Snapshot) -> tuple[int, Snapshot]:
         """Return the branch that first gave a recently used object to a step, and the object's state then."""
         uses, key = self._first_uses, id(snapshot.value)
-        first = uses[key] = uses.pop(key, None) or (_branch(), snapshot)
+        first = uses[key] = uses.pop(key, (_branch(), snapshot))
         if len(uses) > 2 * RECENT_OBJECTS_MAX:
             for oldest in list(uses)[:-RECENT_OBJECTS_MAX]:
                 uses.pop(oldest, None)

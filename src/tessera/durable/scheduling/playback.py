@@ -105,7 +105,7 @@ class Playback:
         self._held = {
             call: was_searched for call, was_searched in self._held.items() if turns.is_awaited(call)
         }
-        if self._search(is_final=False):
+        if self._search(is_final=False) or (replay.first_missing() < limit and self._match_timer()):
             return True
         delayed = turns.branches.delayed(self._waiting())
         is_idle = not (self._recorded or turns.blocked)  # so waiting holds up nothing
@@ -124,6 +124,14 @@ class Playback:
                 self._execution.replace(replaced, call)
         replay.skip_to(limit)
         return False
+
+    def _match_timer(self) -> bool:
+        unmatched = (timer for timer in reversed(self._turns.timers) if timer.record is None)
+        if timer := next(filter(self._replay.match_shifted, unmatched), None):
+            self._live.disarm(timer)
+            (self.add if timer.end else self._live.arm)(timer)
+            self._turns.wake()
+        return timer is not None
 
     def _pause(self) -> None:
         """Let the branches that await something unrecorded catch up."""

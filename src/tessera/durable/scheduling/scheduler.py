@@ -297,7 +297,7 @@ class Scheduler:
 
     def _is_unwinding(self) -> bool:
         running = list(self._execution.running.items())
-        stopping = (task and task.cancelling() and not call.is_cleanup for call, task in running)
+        stopping = (task and task.cancelling() > call.cancellations for call, task in running)
         return bool(self._live.inbox) or any(stopping)
 
     def _has_drained(self, has_returned: bool) -> bool:

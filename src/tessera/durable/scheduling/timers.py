@@ -85,5 +85,5 @@ class Timer(Wait):
                 self._callback()
 
     def _expiry(self) -> events.End:
-        latest = self.branch.latest
-        return events.Expired(self.identity, during=latest.identity.key if latest and latest.record else "")
+        record = self.branch.latest and self.branch.latest.record
+        return events.Expired(self.identity, during=record.identity.key if record and not record.end else "")

@@ -37,7 +37,8 @@ def dump(value: Any, hint: Any = Any, *, private: bool = False) -> tuple[Any, An
     Raises:
         InvalidValue: The value cannot be stored.
     """
-    kind, fields = type(value), objects.flat_fields(value)
+    kind: Any = type(value)
+    fields = objects.flat_fields(value)
     if fields is None or private or hint not in (Any, kind) or custom.registered:
         return _dump(value, hint, private)
     # Small records are common, and all those of one class have the same description.
