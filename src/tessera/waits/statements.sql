@@ -125,4 +125,4 @@ from given_rows j cross join tasks t where t.task_id = :task_id;
 select q.park as value
 from tasks t cross join task_waits w on w.serial = t.serial and w.suspended_attempt = t.attempts
   cross join questions q on q.serial = t.serial and q.is_withdrawn = 0 and coalesce(q.wait_key, '') <> ''
-where t.serial = :serial and (q.expires_at is null or q.expires_at > t.updated_at) order by q.question limit 1;
+where t.serial = :serial and (q.expires_at is null or q.expires_at > t.updated_at) order by q.park limit 1;
