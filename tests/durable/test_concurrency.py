@@ -48,6 +48,26 @@ def test_the_fast_child_wins_and_the_slow_one_is_cancelled(pipeline, nap):
     assert (pipeline.result, states) == (["fast"], ["cancelled", "done"])
 
 
+def test_a_requeue_does_not_bring_back_the_loser_of_a_race(pipeline, nap):
+    @pipeline.child
+    def flaky() -> str:
+        return pipeline.effect("flaky")
+
+    async def flow(context):
+        await race(child=context.call(nap, HOUR), timer=context.sleep(1))
+        await context.call(flaky)
+        await context.sleep(HOUR)
+
+    pipeline.failures["flaky"] = 3
+    pipeline.start(flow)
+    pipeline.store.requeue(pipeline.finish().task_id)
+
+    assert sorted(pipeline.store.task(each).state for each in pipeline.run().children) == [
+        "cancelled",
+        "done",
+    ]
+
+
 def test_a_timer_fires_while_a_child_runs(pipeline, nap):
     async def flow(context):
         return await race(child=context.call(nap, 30), timer=context.sleep(1))

@@ -215,6 +215,9 @@ class BaseContext:
             *args: The function's new arguments, without the context. They may exceed 1 MiB.
             **kwargs: Its new keyword arguments.
 
+        Returns:
+            Never. Like `return`, it leaves the function through its `finally` blocks.
+
         Raises:
             Failed: The arguments are not valid.
         """

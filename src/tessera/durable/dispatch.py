@@ -103,11 +103,9 @@ class Dispatcher:
             if execution.is_open:
                 return
             await self._load(await execution.journal.create())
-            if (
-                execution.journal.is_legacy
-                or history.continuation
-                or (history.entries and self.assumed_patches)
-            ):
+            await self.waits.cancel_revived()
+            is_patched = history.entries and self.assumed_patches
+            if execution.journal.is_legacy or history.continuation or history.cancellation or is_patched:
                 execution.interruption = Rerun()  # the function should have started differently
                 return
             for name in self.assumed_patches:

@@ -38,16 +38,15 @@ class Notices:
         self._app = app
         self._announced: dict[tuple[str, int | None], object] = {}  # by task id and park, oldest first
 
-    def parked(self, task_id: str, park: int) -> None:
-        """Log that a task is waiting for an answer, with the command that answers it.
+    def parked(self, task_id: str, park: int | None = None) -> None:
+        """Log each of a task's open questions once, with the command that answers it.
 
-        `park` identifies the wait: it is 1 the first time that the task waits for input, then 2, and so on.
-        Each wait is logged only once.
+        If the question with the number `park` has been logged, the store is not read again.
         """
-        if self._is_new(task_id, park):
+        if (task_id, park) not in self._announced:
             with suppress(TesseraError):
-                for question in self._app.store.questions(task_id, open=True).questions:
-                    if question.park == park:
+                for question in self._app.store.questions(task_id, open=True, limit=LISTED_MAX).questions:
+                    if question.park and not question.timed_out and self._is_new(task_id, question.park):
                         announce(self._question_line(question))
 
     def at_start(self, queues: list[str]) -> list[str]:
@@ -131,4 +130,4 @@ class NoticeLog(Log):
         super().settled(report)
         if report.word == PARKED:
             lease, loop = report.lease, asyncio.get_running_loop()
-            loop.run_in_executor(None, self._notices.parked, lease.task_id, lease.parks + 1)
+            loop.run_in_executor(None, self._notices.parked, lease.task_id)

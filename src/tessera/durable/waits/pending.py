@@ -111,6 +111,13 @@ class PendingWaits:
             return Suspend(fields, reports.PARKED if fields["questions"] else reports.SPLIT)
         return Suspend(fields, reports.RELEASED)
 
+    async def cancel_revived(self) -> None:
+        """Cancel the abandoned children again. Requeuing a parent can bring back all its failed children."""
+        records = (each for each in self._execution.history.inside("") if each.identity.kind == "children")
+        ends = ((each.start.key, each.end.event) for each in records if each.start and each.end)
+        if groups := [group for group, end in ends if isinstance(end, events.Abandoned)]:
+            await self.send(cancel=groups)
+
     async def send(self, **fields: Any) -> models.Waits:
         """Call `update_waits` for this task."""
         held = self._execution.held
