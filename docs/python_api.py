@@ -24,7 +24,7 @@ PUBLIC: dict[str, Any] = {
     **{f"tessera.{name}": getattr(tessera, name) for name in ("open", "Tessera", "Client", "AsyncClient")},
     **{
         f"tessera.{name}": getattr(tessera, name)
-        for name in ("restore", "new_epoch", "migrate_store", "doctor", "TesseraError")
+        for name in ("serve", "restore", "new_epoch", "migrate_store", "doctor", "TesseraError")
     },
     **{f"tessera.worker.{name}": getattr(worker, name) for name in ("Worker", *worker.__all__)},
     **{f"tessera.testing.{name}": getattr(testing, name) for name in _TESTING},

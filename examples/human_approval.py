@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).parents[1]))  # make `examples` importable
 import tessera
 from examples.serving import serving
 from tessera.errors import Forbidden
-from tessera.queue.models import Lease
+from tessera.models import Lease
 from tessera.worker import Context, Park, Worker
 
 QUESTION = {  # JSON Schema for the answer; other input is rejected

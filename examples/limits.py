@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import tessera
-from tessera.queue.models import Lease
+from tessera.models import Lease
 from tessera.worker import Context, Release, Worker
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import tessera
 from tessera.library import Tessera
-from tessera.queue.models import Lease
+from tessera.models import Lease
 from tessera.worker import Context, Failed, Worker
 
 CITIES = {"oslo": [3, -1, 2], "cairo": [29, 31, 30], "atlantis": []}

@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from tessera import app
+import tessera
 
 ROOT: Final = Path(__file__).parents[1]  # the directory that contains `examples`
 SHUTDOWN_SECONDS: Final = 15
@@ -64,7 +64,7 @@ def exit_when_stdin_closes() -> None:
 def main() -> None:
     """Serve the store given on the command line. The first line on standard output is the URL."""
     exit_when_stdin_closes()
-    app.serve(started=lambda url: print(url, flush=True), store=sys.argv[1], port=0)
+    tessera.serve(started=lambda url: print(url, flush=True), store=sys.argv[1], port=0)
 
 
 if __name__ == "__main__":

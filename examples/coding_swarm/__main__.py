@@ -20,9 +20,9 @@ from typing import Any
 import tessera
 from examples.coding_swarm.chores import CHORES, commit_diff, git, make_diff, new_repository, survey
 from examples.serving import serving
-from tessera.core.errors import Forbidden, ScopeDenied
+from tessera.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
-from tessera.queue.models import Lease, TaskView
+from tessera.models import Lease, TaskView
 from tessera.worker import Context, Park, Worker
 
 QUEUE = "chores"

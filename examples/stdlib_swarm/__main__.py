@@ -29,7 +29,7 @@ from examples.stdlib_swarm.summary import Run, checks, evidence, figures
 from examples.stdlib_swarm.swarm import KilledWorker, Swarm, WorkerDied
 from examples.stdlib_swarm.views import open_view
 from examples.stdlib_swarm.watch import Stalled, Watcher
-from tessera.core.errors import TesseraError
+from tessera.errors import TesseraError
 from tessera.library import Tessera
 
 POLL_SECONDS: Final = 0.15

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 from examples.stdlib_swarm.plan import REPORT
 from examples.stdlib_swarm.report import sha256
 from examples.stdlib_swarm.swarm import KilledWorker
-from tessera.core.canonical_json import canonical, strict_json
+from tessera.canonical import canonical, strict_json
 from tessera.library import Tessera
-from tessera.queue.models import Counts, Event, Result, TaskView
+from tessera.models import Counts, Event, Result, TaskView
 
 PAGE: Final = 1_000
 DOCUMENT_BYTES_MAX: Final = 4 << 20  # larger than any outcome that the store accepts

@@ -14,7 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from examples.stdlib_swarm.watch import Snapshot
-from tessera.queue.models import QueueCounts
+from tessera.models import QueueCounts
 
 STATES: Final = QueueCounts.__struct_fields__
 NEWS_ROWS: Final = 8

@@ -8,7 +8,7 @@ from typing import Final
 
 from examples.stdlib_swarm.swarm import Swarm
 from tessera.library import Tessera
-from tessera.queue.models import Event, QueueCounts, TaskView
+from tessera.models import Event, QueueCounts, TaskView
 
 PAGE: Final = 10_000  # maximum number of events per poll
 STALL_SECONDS: Final = 120  # twice the longest lease

@@ -18,7 +18,7 @@ from typing import Any, Final
 from examples.stdlib_swarm.package import LIBRARY, files_of, graph, merge, module_of
 from examples.stdlib_swarm.report import report
 from examples.stdlib_swarm.study import study
-from tessera.queue.models import Lease, Outcome
+from tessera.models import Lease, Outcome
 from tessera.worker import Park, Split
 
 WAVE: Final = 99  # files per split: a split allows 100 children, and one is the imports task

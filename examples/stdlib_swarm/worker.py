@@ -15,7 +15,7 @@ import tessera
 from examples.serving import exit_when_stdin_closes
 from examples.stdlib_swarm.work import ACTS, Done, act
 from tessera.library import Tessera
-from tessera.queue.models import Lease
+from tessera.models import Lease
 from tessera.worker import Context, Worker
 
 QUEUES: Final = ("study", "report")

@@ -2,7 +2,7 @@
 
 - `App` turns typed functions into tasks with durable steps.
 - `open` returns a `Tessera` store, with the same methods for a file, a database or a running service.
-- `Client` and `AsyncClient` connect to a service over HTTP.
+- `serve` runs a service, and `Client` and `AsyncClient` connect to one over HTTP.
 - `Worker` claims tasks and runs your functions on them.
 - `restore`, `new_epoch`, `migrate_store` and `doctor` maintain a store. `new_epoch` invalidates all leases.
 - `tessera.testing` provides a temporary store and a fake clock.
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from tessera.core.names import VERSION as __version__
 
 if TYPE_CHECKING:
-    from tessera.app import doctor, migrate_store, new_epoch, open, restore
+    from tessera.app import doctor, migrate_store, new_epoch, open, restore, serve
     from tessera.client import AsyncClient, Client
     from tessera.core.errors import TaskFailed, TesseraError
     from tessera.durable import App, Handle, SyncTaskContext, Task, TaskContext
@@ -43,6 +43,7 @@ __all__ = [
     "new_epoch",
     "open",
     "restore",
+    "serve",
 ]
 
 _MODULE_OF = {
@@ -62,10 +63,11 @@ _MODULE_OF = {
     "new_epoch": "tessera.app",
     "open": "tessera.app",
     "restore": "tessera.app",
+    "serve": "tessera.app",
 }
 
 
-# Submodules that are available as attributes after a plain `import tessera`.
+# The public submodules (see docs/compatibility.md). They are available as attributes after `import tessera`.
 _MODULES = {
     "canonical",
     "client",

@@ -36,12 +36,14 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.upkeep.backup import Keeper
 
 if TYPE_CHECKING:
-    from tessera.testing.answers import TIMEOUT as TIMEOUT
-    from tessera.testing.runs import run_handler as run_handler
-    from tessera.testing.runs import run_handler_async as run_handler_async
-    from tessera.testing.runs import run_task as run_task
-    from tessera.testing.runs import run_task_async as run_task_async
-    from tessera.testing.simulation import TaskRun as TaskRun
+    from tessera.testing.answers import TIMEOUT
+    from tessera.testing.runs import run_handler, run_handler_async, run_task, run_task_async
+    from tessera.testing.simulation import TaskRun
+
+__all__ = [
+    "DEATH", "TIMEOUT", "LoopThread", "Service", "TaskRun", "World", "die_at", "open_on_loop", "run_handler",
+    "run_handler_async", "run_task", "run_task_async", "serving", "temporary_store",
+]  # fmt: skip
 
 DEATH = 137  # the exit code of a process that was ended at a crash point
 _MODULE_OF = {"TIMEOUT": "answers", "TaskRun": "simulation"} | dict.fromkeys(

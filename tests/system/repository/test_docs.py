@@ -99,6 +99,13 @@ def test_package_readme_lists_every_module(package: str) -> None:
     assert modules - named == set()
 
 
+def test_architecture_lists_every_package() -> None:
+    """Every package belongs to an area on the architecture page."""
+    page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
+    packages = {path.parent.name for path in ROOT.glob("src/tessera/*/__init__.py")}
+    assert set(re.findall(r"\| `(\w+)` \|", page)) == packages
+
+
 def test_glossary_is_in_order() -> None:
     """Glossary terms are sorted and unique."""
     page = (ROOT / "docs" / "glossary.md").read_text(encoding="utf-8")

@@ -1,0 +1,144 @@
+"""The modules in docs/compatibility.md stay compatible with the last release, and examples use only them."""
+
+from __future__ import annotations
+
+import ast
+import re
+import subprocess
+from collections.abc import Iterator
+from importlib import import_module
+from io import BytesIO
+from pathlib import Path
+from zipfile import ZipFile
+
+import griffe
+import pytest
+
+import tessera
+
+LAST_RELEASE = "3f1cb8f7a1d2d0377f2db82141a164bcdf359932"  # 0.3.0
+ROOT = Path(__file__).parents[3]
+PAGE = (ROOT / "docs/compatibility.md").read_text(encoding="utf-8")
+MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
+OLDER_PATHS = re.findall(r"^\| `(tessera[\w.]*)` \| (.*) \| `(.*)` \|$", PAGE, re.MULTILINE)
+# Changes since the last release that Griffe reports, but that cannot break a program.
+HARMLESS = {
+    "tessera.durable.context.BaseContext.__init__",  # only Tessera creates contexts
+    # Now inherited from Pydantic AI, which Griffe does not load.
+    "tessera.durable.pydantic_ai.capability.TesseraDurability.get_run_clock",
+}
+IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
+
+
+def load_api(source: Path) -> griffe.Module:
+    """Parse the package in the directory `source`, and mark only its declared modules as public."""
+    package = griffe.load("tessera", search_paths=[source], try_relative_path=False, allow_inspection=False)
+    for module in public_modules(package):
+        for member in module.members.values():
+            if not member.is_alias and member.is_module:
+                member.public = member.path in MODULES
+    return package
+
+
+def public_modules(module: griffe.Module) -> Iterator[griffe.Module]:
+    """Yield `module` and the public modules below it."""
+    yield module
+    for member in module.members.values():
+        if member.path in MODULES:
+            yield from public_modules(member)
+
+
+def breaking_changes(old: griffe.Module, new: griffe.Module) -> dict[str, str]:
+    """Return the explanation of each breaking change, by the path of the changed object."""
+    changes = {change.obj.path: change.explain() for change in griffe.find_breaking_changes(old, new)}
+    changes.pop("tessera.core.names.VERSION", None)
+    return changes
+
+
+def internal_imports(text: str) -> list[str]:
+    """Return the internal modules and names that Python code, or the code in a page, imports."""
+    public = {*MODULES, *(f"{module}.{name}" for module in MODULES for name in import_module(module).__all__)}
+    imported = []
+    for statement in ast.parse("\n".join(IMPORT.findall(text))).body:
+        prefix = f"{statement.module}." if isinstance(statement, ast.ImportFrom) else ""
+        imported += [prefix + alias.name for alias in statement.names]
+    return [name for name in imported if name not in public]
+
+
+def test_nothing_public_broke_since_the_last_release(tmp_path: Path) -> None:
+    """Every public name of the last release can still be imported, and accepts the same calls."""
+    command = ["git", "archive", "--format=zip", LAST_RELEASE, "src"]
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    assert archive.returncode == 0, (
+        f"{archive.stderr.decode()}In a shallow clone, run `git fetch --unshallow`."
+    )
+    ZipFile(BytesIO(archive.stdout)).extractall(tmp_path)
+    released = load_api(tmp_path / "src")
+
+    changes = breaking_changes(released, load_api(ROOT / "src"))
+
+    assert [explanation for path, explanation in changes.items() if path not in HARMLESS] == []
+    assert changes.keys() == HARMLESS, "remove the obsolete entries of HARMLESS"
+    for module in public_modules(released):
+        assert set(module.exports or ()) <= set(import_module(module.path).__all__)
+
+
+@pytest.mark.parametrize(
+    ("file", "source", "is_breaking"),
+    [
+        ("worker/loop.py", "def run(name, slots=1): ...", True),
+        ("worker/loop.py", "def run(queue, slots=2): ...", True),
+        ("worker/loop.py", "def run(queue, slots=1, *, key): ...", True),
+        ("worker/__init__.py", "", True),
+        ("worker/loop.py", "def run(queue, slots=1, *, key=None): ...", False),
+        ("worker/internal.py", "", False),
+    ],
+)
+def test_only_breaking_changes_are_reported(
+    tmp_path: Path, file: str, source: str, is_breaking: bool
+) -> None:
+    """The comparison follows re-exports into internal modules, and ignores the rest of those modules."""
+    old = {
+        "__init__.py": "__all__ = []",
+        "worker/__init__.py": "from tessera.worker.loop import run\n__all__ = ['run']",
+        "worker/loop.py": "def run(queue, slots=1): ...",
+        "worker/internal.py": "def poll(): ...",
+    }
+    for version, files in (("old", old), ("new", old | {file: source})):
+        (tmp_path / version / "tessera/worker").mkdir(parents=True)
+        for name, text in files.items():
+            (tmp_path / version / "tessera" / name).write_text(text)
+
+    assert bool(breaking_changes(load_api(tmp_path / "old"), load_api(tmp_path / "new"))) == is_breaking
+
+
+def test_public_names_can_be_imported() -> None:
+    """Lazily imported names also exist at run time, which Griffe cannot see."""
+    assert {"tessera", *(f"tessera.{name}" for name in tessera._MODULES)} <= set(MODULES)
+    for module in map(import_module, MODULES):
+        assert [name for name in module.__all__ if not hasattr(module, name)] == []
+
+
+def test_older_import_paths_keep_working() -> None:
+    """The imports of earlier examples give the same objects as the public modules."""
+    assert OLDER_PATHS
+    for older, names, public in OLDER_PATHS:
+        for name in re.findall(r"\w+", names):
+            assert getattr(import_module(older), name) is getattr(import_module(public), name)
+
+
+def test_examples_and_guides_import_only_public_names() -> None:
+    """Code that users copy depends on nothing internal."""
+    command = ["git", "ls-files", "README.md", "docs/*.md", "examples/*.py", "examples/*.md"]
+    files = subprocess.check_output(command, cwd=ROOT, text=True).splitlines()
+    found = {file: internal_imports((ROOT / file).read_text(encoding="utf-8")) for file in files}
+    assert found
+    assert {file: names for file, names in found.items() if names} == {}
+
+
+def test_internal_imports_are_found() -> None:
+    """Every form of import is recognized."""
+    text = (
+        "import tessera.core\n  from tessera import (\n App,\n app)\nfrom tessera.worker.slots import A as B"
+    )
+    assert internal_imports(text) == ["tessera.core", "tessera.app", "tessera.worker.slots.A"]
