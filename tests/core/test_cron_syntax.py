@@ -29,11 +29,13 @@ def test_equivalent_expressions(store: tessera.Tessera, world: World, cron: str,
     store.define_queue("q")
     for name, expression in (("a", cron), ("b", same_as)):
         store.define_schedule(name, task=TASK, cron=expression, missed="all", overlap="allow")
-    world.pass_seconds((1 if "hourly" in cron else 8) * 86_400)
+    days = {"@hourly": 1, "@monthly": 32, "@yearly": 367, "@annually": 367}.get(cron, 8)
+    world.pass_seconds(days * 86_400)
     store.reap()
 
     ids = [task.task_id for task in store.tasks("q", limit=1_000).tasks]
     a, b = store.schedules()
+    assert ids
     assert {one[2:] for one in ids if one[0] == "a"} == {one[2:] for one in ids if one[0] == "b"}
     assert (a.cron, a.paused, a.next_at) == (cron, False, b.next_at)
     assert described(a).endswith(", UTC")

@@ -146,9 +146,12 @@ def test_verify_works_under_concurrent_writes(sample: SampleStore) -> None:
 
 
 def test_verify_works_with_the_event_loop_engine(sample: SampleStore) -> None:
-    """Verification also works with the event-loop engine."""
+    """The event-loop engine accepts a healthy store, and finds damage."""
     with open_on_loop(sample.path, runtime=sample.world.runtime()) as store:
+        store.enqueue(queue="q", kind="k", brief={"version": 1}, task_id="damaged")
         assert store.verify().ok
+        sql(sample.path, "update briefs set brief = '{}' where serial = " + SERIAL.format("damaged"))
+        assert [finding.thing for finding in store.verify().findings] == ["task damaged"]
 
 
 def test_api_keys_cannot_verify_or_back_up(sample: SampleStore) -> None:

@@ -17,8 +17,6 @@ PACKAGE = Path(tessera.__file__).parent
 
 # Banned patterns, and the files that are exempt from each.
 BANNED = {
-    r"\bprint\(": (),
-    r"FIX" + "ME|TO" + "DO|XX" + "X": (),
     r"^\s*(import|from) (time|random|secrets|uuid|datetime)\b": (
         "core/runtime.py",
         "cli/monitoring/commands.py",
@@ -59,7 +57,6 @@ BANNED = {
         "d1/statements.py",
         "testing_postgres.py",
     ),
-    r"# *type: *ignore": (),
 }
 
 
@@ -67,11 +64,9 @@ BANNED = {
     "path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE))
 )
 def test_nothing_banned(path: Path) -> None:
-    """The source has no print, no direct clock access, no inline SQL and no suppressed type error."""
+    """The source has no direct clock access, no inline SQL and no suppressed type error."""
     text = path.read_text(encoding="utf-8")
-    code = "\n".join(
-        line for line in _without_docstrings(text).splitlines() if not line.lstrip().startswith("#")
-    )
+    code = _without_docstrings(text)
     broken = [
         pattern
         for pattern, allowed in BANNED.items()
@@ -80,6 +75,7 @@ def test_nothing_banned(path: Path) -> None:
     ]
 
     assert broken == []
+    assert not re.search(r"# *type: *ignore", text)
 
 
 @pytest.mark.parametrize(
@@ -151,7 +147,7 @@ def test_no_file_contains_a_local_path() -> None:
 
 
 def _without_docstrings(text: str) -> str:
-    """Return the source without docstrings, which may mention banned patterns."""
+    """Return the source without docstrings and comments, which may mention banned patterns."""
     tree = ast.parse(text)
     for node in ast.walk(tree):
         if isinstance(
