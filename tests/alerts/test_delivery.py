@@ -39,6 +39,11 @@ def asked(service: RunningService, task_id: str) -> None:
     assert service.post("/v1/questions", question).status == 201
 
 
+def outages(service: RunningService) -> int:
+    """Return how often the service has logged that its receiver became unreachable."""
+    return service.log.read_text().count("delivery to channel desk failed")
+
+
 def is_closing(message: Received) -> bool:
     """Return True for a closing message."""
     return message.type == "alert.closed"
@@ -59,7 +64,7 @@ def test_a_question_is_repeated_until_it_is_answered(tmp_path: Path) -> None:
         service.queue("q")
         key = service.key()
         parked(service, "a", reason=f"is {key} good?")
-        time.sleep(2.5)  # let several attempts fail
+        time.sleep(2.5)  # the length of the outage is the input: the retry delay must not grow with it
         receiver, up = Receiver(early.port), time.monotonic()
         first = receiver.wait(lambda message: True)
         assert first.at - up < 2
@@ -72,8 +77,9 @@ def test_a_question_is_repeated_until_it_is_answered(tmp_path: Path) -> None:
         up = time.monotonic()
         again = receiver.wait(lambda message: message not in receiver.got[:before])
         assert again.at - up < 2.5  # includes the one-second repeat interval
+        earlier = outages(service)
         receiver.close()
-        time.sleep(1.5)
+        until(lambda: outages(service) > earlier)
         receiver = Receiver(early.port)
         receiver.wait(lambda message: True)
         assert service.post("/v1/tasks/resume", {"task_id": "a", "input": 1}).status == 200
@@ -182,15 +188,16 @@ def test_a_stalled_queue_opens_an_alert(tmp_path: Path, receiver: Receiver) -> N
         listed = service.get("/v1/alerts").json
         assert service.post(f"/v1/alerts/{second.id}/dismiss").status == 200
         receiver.wait(lambda message: message.id == f"{second.id}_end")
-        time.sleep(2.5)
-        assert service.get("/v1/alerts").json["alerts"] == []
+        service.enqueue(service.queue("later"))  # by the time it stalls, `q` has been examined again
+        later = receiver.wait(lambda message: message.data.get("queues") == ["later"])
+        assert [alert["alert_id"] for alert in service.get("/v1/alerts").json["alerts"]] == [later.id]
 
     assert opened.data["queues"] == ["q"]
     assert listed["is_watched"]
     assert [(alert["alert_id"], alert["sent"][0]["channel"]) for alert in listed["alerts"]] == [
         (second.id, "desk")
     ]
-    assert len(receiver.got) == 4
+    assert len(receiver.got) == 5
 
 
 def test_only_one_node_sends_alerts(tmp_path: Path, dsn: str, receiver: Receiver) -> None:

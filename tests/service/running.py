@@ -21,6 +21,7 @@ from typing import Any
 import psutil
 
 import tessera
+from tests.support.waiting import until
 
 HOST = "127.0.0.1"
 SERVE = [sys.executable, "-m", "tessera.cli.main", "serve"]
@@ -132,6 +133,10 @@ class RunningService:
     def claim(self, queue: str, **fields: Any) -> Reply:
         """Claim a task."""
         return self.post("/v1/tasks/claim", {"queue": queue, "worker": "w", **fields})
+
+    def until_waiting(self, count: int) -> None:
+        """Wait until exactly `count` requests are long polling."""
+        until(lambda: f"\ntessera_waiting {count}.0\n".encode() in self.get("/metrics").body)
 
     def threads(self) -> int:
         """Return the process's thread count."""

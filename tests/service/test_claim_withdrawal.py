@@ -13,13 +13,8 @@ from tessera.access.grants import OWNER
 from tessera.queue.models import Claim
 from tessera.service.claim_withdrawal import OpenClaims, WithdrawnError
 from tests.service.running import BackgroundCall, RunningService, serving
-from tests.service.test_waiting import eventually
 from tests.support.long_runs import cases
 from tests.system.cloudflare.databases import Databases
-
-
-def wait_for_long_polls(service: RunningService, count: int) -> None:
-    eventually(lambda: f"\ntessera_waiting {count}".encode() in service.get("/metrics").body)
 
 
 def check_withdrawal(service: RunningService, path: str) -> None:
@@ -31,9 +26,9 @@ def check_withdrawal(service: RunningService, path: str) -> None:
         return service.post(f"/v1/tasks/{path}", body, headers={"idempotency-key": queue})
 
     abandoned = BackgroundCall(claim, wait_seconds=20)
-    wait_for_long_polls(service, 1)
+    service.until_waiting(1)
     staying = BackgroundCall(service.claim, queue, wait_seconds=20)
-    wait_for_long_polls(service, 2)
+    service.until_waiting(2)
     assert claim(kinds=[]).status == 204
     task_id = service.enqueue(queue)
 

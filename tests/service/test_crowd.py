@@ -18,6 +18,7 @@ def test_a_thousand_waiting_claims_hold_no_thread(own_service: RunningService) -
     own_service.queue("crowd")
     own_service.queue("held", heartbeat_seconds=1, miss_limit=2)
     own_service.get("/v1/queues")
+    own_service.until_waiting(0)  # reading the metrics starts a thread
     before = own_service.threads()
 
     median, answered, threads = asyncio.run(_run_waiting_claims(own_service))
@@ -42,9 +43,9 @@ async def _run_waiting_claims(own_service: RunningService) -> tuple[float, int, 
         writer.close()
         return line
 
-    claim = send("/v1/tasks/claim", {"queue": "crowd", "worker": "w", "wait_seconds": 6})
+    claim = send("/v1/tasks/claim", {"queue": "crowd", "worker": "w", "wait_seconds": 30})
     crowd = [asyncio.create_task(once(claim)) for _ in range(1_000)]
-    await asyncio.sleep(1.5)
+    await asyncio.to_thread(own_service.until_waiting, len(crowd))
     threads = own_service.threads()
     task_id = await asyncio.to_thread(own_service.enqueue, "held")
     await asyncio.to_thread(own_service.claim, "held")
@@ -59,5 +60,7 @@ async def _run_waiting_claims(own_service: RunningService) -> tuple[float, int, 
         times.append(time.monotonic() - start)
         await asyncio.sleep(0.005)
     writer.close()
+    tasks = [{"queue": "crowd", "kind": "k", "brief": {}}] * len(crowd)
+    await asyncio.to_thread(own_service.post, "/v1/tasks/batch", {"tasks": tasks})
     lines = await asyncio.gather(*crowd)
-    return sorted(times)[100], sum(b" 204 " in line for line in lines), threads
+    return sorted(times)[100], sum(b" 200 " in line for line in lines), threads

@@ -127,7 +127,7 @@ def test_revoking_a_key_fails_its_waiting_claim(service: RunningService) -> None
         {"queue": "revoked", "worker": "w", "wait_seconds": 30},
         key=issued["key"],
     )
-    time.sleep(0.3)
+    service.until_waiting(1)
     start = time.monotonic()
     assert service.post(f"/v1/admin/keys/{issued['grant']['key_id']}/revoke").status == 200
     assert waiting.result().code == "unauthorized"

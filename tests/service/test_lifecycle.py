@@ -8,11 +8,14 @@ import signal
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 import tessera
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
 from tests.service.load import Load
 from tests.service.running import SERVE, BackgroundCall, RunningService, read_reply, serving
 
@@ -125,7 +128,7 @@ def test_sigterm_shuts_down_gracefully(own_service: RunningService) -> None:
     own_service.queue("q")
     own_service.enqueue("q", kind="other")
     waiting = BackgroundCall(own_service.claim, "q", kinds=["k"], wait_seconds=30)
-    time.sleep(0.3)
+    own_service.until_waiting(1)
     query = (
         f"GET /v1/counts HTTP/1.1\r\nhost: h\r\nauthorization: Bearer {own_service.admin}\r\n\r\n".encode()
     )
@@ -184,14 +187,15 @@ def test_sigkill_under_load_loses_and_duplicates_nothing(tmp_path: Path) -> None
 def test_the_first_claim_after_a_crash_expires_leases(tmp_path: Path) -> None:
     """After a crash, the first claim expires its queue's leases, and health reports the other queue's."""
     path = tmp_path / "store.db"
-    with tessera.open(str(path)) as store:
+    runtime = real_runtime()
+    earlier = replace(runtime, now_us=lambda: runtime.now_us() - 2 * SECOND_US)
+    with tessera.open(str(path), runtime=earlier) as store:
         for name in ("q", "other"):
             store.define_queue(name, heartbeat_seconds=1, miss_limit=1, backoff_base_seconds=0)
         store.define_queue("long")
         for name in ("q", "other", "long"):
             store.enqueue(queue=name, kind="k", brief={})
             assert store.claim(name, "before") is not None
-    time.sleep(1.1)
     with serving(tmp_path, TESSERA_REAP_SECONDS="60") as own_service:
         lease = own_service.claim("q")
         health = own_service.get("/v1/health").json

@@ -175,7 +175,7 @@ def test_a_cancelled_claim_leases_nothing(service: RunningService, path: str) ->
     cancel = {"jsonrpc": "2.0", "method": "notifications/cancelled", "params": {"requestId": 77}}
     start = time.monotonic()
     background_call = BackgroundCall(service.post, path, claim, key=key)
-    time.sleep(0.5)  # let the claim start waiting
+    service.until_waiting(1)
     assert service.post(path, cancel, key=service.key()).status == 202
     time.sleep(0.2)
     assert background_call.is_alive()

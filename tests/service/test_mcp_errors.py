@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -142,7 +141,7 @@ def test_shutdown_ends_waiting_claims(own_service: RunningService) -> None:
     params = {"name": "claim", "arguments": {"queue": "q", "worker": "w", "wait_seconds": 25}}
     post(own_service, "tools/list")
     background_call = BackgroundCall(post, own_service, "tools/call", params)
-    time.sleep(0.5)  # let the claim start waiting
+    own_service.until_waiting(1)
     assert own_service.stop() == 0
     reply = background_call.result()
     assert json.loads(reply.json["result"]["content"][0]["text"])["code"] == "unavailable"

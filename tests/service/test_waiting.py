@@ -15,6 +15,7 @@ import pytest
 import tessera
 from tessera.core.limits import CONCURRENT_CLAIMS
 from tests.service.running import BackgroundCall, RunningService, serving
+from tests.support.waiting import until
 
 
 def eventually(holds: Callable[[], Any], seconds: float = 10) -> None:
@@ -49,7 +50,7 @@ def test_a_waiting_claim_gets_a_new_task(service: RunningService, path: str) -> 
     service.queue(f"comes-{path}")
     body = {"queue": f"comes-{path}", "worker": "w", "wait_seconds": 20}
     background_call = BackgroundCall(service.post, f"/v1/tasks/{path}", body)
-    time.sleep(0.3)
+    service.until_waiting(1)
     start = time.monotonic()
     task_id = service.enqueue(f"comes-{path}")
     reply = background_call.result()
@@ -116,7 +117,7 @@ def test_a_batch_serves_many_waiters(service: RunningService) -> None:
     """Forty tasks enqueued together go to forty waiting claims, one each."""
     service.queue("many")
     background_calls = [BackgroundCall(service.claim, "many", wait_seconds=20) for _ in range(40)]
-    time.sleep(0.5)
+    service.until_waiting(40)
     service.post("/v1/tasks/batch", {"tasks": [{"queue": "many", "kind": "k", "brief": {}}] * 40})
 
     assert len({background_call.result(10).json["task_id"] for background_call in background_calls}) == 40
@@ -201,15 +202,15 @@ def test_a_queued_claim_has_a_deadline(tmp_path: Path) -> None:
         own_service.get("/v1/queues")
         other = sqlite3.connect(own_service.store, isolation_level=None)
         other.execute("begin immediate")
-        background_calls = [BackgroundCall(own_service.claim, "q") for _ in range(CONCURRENT_CLAIMS)]
-        time.sleep(0.5)
-        refused = own_service.claim("q")
+        background_calls = [BackgroundCall(own_service.claim, "q") for _ in range(CONCURRENT_CLAIMS + 1)]
+        until(lambda: not all(call.is_alive() for call in background_calls))
         other.execute("rollback")
         other.close()
+        replies = [call.result() for call in background_calls]
 
+        [refused] = [reply for reply in replies if reply.status != 204]
         assert (refused.status, refused.code, refused.json["definite"]) == (429, "rate_limited", True)
         assert int(refused.headers["retry-after"]) >= 1
-        assert {background_call.result().status for background_call in background_calls} == {204}
 
 
 def test_the_claim_rate_limit_applies_per_key(tmp_path: Path) -> None:

@@ -6,7 +6,6 @@ import json
 import os
 import socket
 import struct
-import time
 from collections.abc import Iterator
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -157,7 +156,7 @@ def test_long_polls_and_streams_pass_through_the_edge(edge: RunningService) -> N
         f"content-type: application/json\r\ncontent-length: {len(body)}\r\n\r\n"
     )
     abandoned = edge.raw(head.encode() + body)
-    time.sleep(0.5)
+    edge.until_waiting(2)
     task_id = edge.enqueue("q")
     assert claim.result(10).json["task_id"] == task_id
     assert [follower.event()["type"] for _ in range(2)] == ["enqueued", "claimed"]
@@ -165,6 +164,6 @@ def test_long_polls_and_streams_pass_through_the_edge(edge: RunningService) -> N
     # Cloudflare notices every disconnection, miniflare only a connection that is reset.
     abandoned.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     abandoned.close()
-    time.sleep(0.5)
+    edge.until_waiting(0)
     edge.enqueue("q", kind="other")
     assert edge.claim("q", wait_seconds=30).json["worker"] == "w"
