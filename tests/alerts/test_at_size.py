@@ -18,6 +18,8 @@ from tests.alerts.polling import fail_with, park_with
 from tests.alerts.rules import EVERYTHING
 from tests.system.cloudflare.databases import Databases
 
+pytestmark = pytest.mark.slow
+
 STATEMENTS_MAX = 12  # per transaction, for up to 3,000 alerts
 ARRAY_WRITES = {
     name for name, statement in catalogue.load(dialect=catalogue.POSTGRES).items() if statement.as_rows

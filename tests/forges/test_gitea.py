@@ -17,7 +17,6 @@ from tessera.swarm.forges.model import HIDDEN_ISSUE, IssueLink
 from tessera.testing import World
 from tests.forges.gitea import Gitea, GiteaTeam
 from tests.forges.team import TOKEN_VARIABLE, Team
-from tests.support.long_runs import long_only
 
 
 @pytest.fixture
@@ -94,7 +93,7 @@ def test_a_token_that_can_only_read_is_refused(empty: Team) -> None:
         list(check(team.settings(pull_requests=config.PullRequests()), {TOKEN_VARIABLE: token}))
 
 
-@long_only
+@pytest.mark.slow
 def test_the_owner_gets_the_logs_of_a_private_repository(make_team: Callable[..., Team]) -> None:
     for _ in range(2):  # the second run's number differs from its id
         team = make_team("gitea")

@@ -16,6 +16,8 @@ from tessera.schedules.claim import claims
 from tessera.testing import World
 from tests.limits.scene import Scene, on_every_engine
 
+pytestmark = pytest.mark.slow
+
 
 def under_a_lock(scene: Scene, number: int) -> Callable[[], object]:
     """Tasks whose own locks lie inside a leased one. Each shape returns what unblocks its tasks."""

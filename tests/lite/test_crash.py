@@ -24,6 +24,8 @@ from tests.lite.crash_scenario import run_scenario
 from tests.lite.workspace_helpers import assert_sound, claims
 from tests.system.crash.points import SOURCE, named_in
 
+pytestmark = pytest.mark.slow
+
 LONG = os.environ.get("TESSERA_LONG") == "1"
 SCRIPT = str(Path(__file__).parent / "crash_scenario.py")
 ENV = os.pathsep.join([str(Path(__file__).parents[2]), os.environ.get("PYTHONPATH", "")])

@@ -21,6 +21,8 @@ from tessera.lite.models import ChunkInfo, TopicMessage
 from tessera.lite.winner import winners
 from tests.lite.log_helpers import IDS, NOON_US, PAYER, SECRET, TOPIC, changed, message, rows
 
+pytestmark = pytest.mark.slow
+
 HERE = Path(tessera.lite.__file__).parent / "verifiers"
 COMMANDS = {
     "python": [sys.executable, "-I", str(HERE / "verify_topic.py")],

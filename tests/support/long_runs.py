@@ -1,9 +1,8 @@
-"""Repetition that only the `make soak` targets run: further seeds, variants and engines."""
+"""Repetition that only the `make soak` targets run: the same test with further seeds, sizes and engines."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 
 import pytest
 
@@ -13,9 +12,3 @@ LONG = os.environ.get("TESSERA_LONG") == "1"
 def cases(name: str, *values: object, always: int = 1) -> pytest.MarkDecorator:
     """Parametrize a test with the first `always` values, or with all of them if TESSERA_LONG is set."""
     return pytest.mark.parametrize(name, values if LONG else values[:always])
-
-
-def long_only(test: Callable[..., None]) -> Callable[..., None]:
-    """Collect a test only if TESSERA_LONG is set."""
-    vars(test)["__test__"] = LONG
-    return test

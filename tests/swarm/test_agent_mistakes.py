@@ -9,14 +9,15 @@ import pytest
 
 from tessera.swarm.runners.command import ShellCommandHandler
 from tessera.swarm.runners.permissions import Request, Rules
-from tests.support.long_runs import cases, long_only
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
 COMMIT = "git add --all; git commit --no-verify -qm"  # the check of path locks would start Python
 
 
-@cases("damage", "rm .git", "rm .git; git init -q", "echo 'gitdir: {checkout}/.git' > .git")
+@pytest.mark.parametrize(
+    "damage", ["rm .git", "rm .git; git init -q", "echo 'gitdir: {checkout}/.git' > .git"]
+)
 def test_a_damaged_git_link_cannot_reach_the_checkout(project: Project, swarm: Swarm, damage: str) -> None:
     """The agent's file is committed to its branch, the user's files are not, and the check decides."""
     swarm.task("a", f"{damage.format(checkout=project.path)}; echo one > a.txt")
@@ -28,8 +29,7 @@ def test_a_damaged_git_link_cannot_reach_the_checkout(project: Project, swarm: S
     assert project.git("rev-parse", "main") == project.git("rev-parse", "user-topic")
 
 
-@cases("damage", "find . -mindepth 1 -delete", 'rm -rf "$PWD"')
-@long_only
+@pytest.mark.parametrize("damage", ["find . -mindepth 1 -delete", 'rm -rf "$PWD"'])
 def test_a_deleted_worktree_is_not_a_result(project: Project, swarm: Swarm, damage: str) -> None:
     """The attempt fails instead of landing the deletion of every file. Its commits are kept."""
     swarm.task("a", f"echo one > first.txt; {COMMIT} First; {damage}", "echo one > a.txt")
@@ -55,7 +55,7 @@ def test_an_attempt_that_ends_inside_a_rebase_fails(project: Project, swarm: Swa
     assert project.files() == ["README", "a.txt", "b.txt"]
 
 
-@cases("finish", "mv größe/café.txt größe/café.txt.new", "true", f"{COMMIT} Merged")
+@pytest.mark.parametrize("finish", ["mv größe/café.txt größe/café.txt.new", "true", f"{COMMIT} Merged"])
 def test_conflict_markers_never_land(project: Project, swarm: Swarm, finish: str) -> None:
     """They are found in files whose names git quotes, also after the agent renames or commits them."""
     name = "größe/café.txt"
@@ -89,7 +89,7 @@ def test_the_check_sees_nothing_of_earlier_checks(project: Project, swarm: Swarm
     assert project.store.task("again1:b").state == "ready"
 
 
-@cases("text", "head -c 1500000 /dev/zero | tr '\\0' '\\1'", "seq 300000")
+@pytest.mark.parametrize("text", ["head -c 1500000 /dev/zero | tr '\\0' '\\1'", "seq 300000"])
 def test_a_long_answer_and_a_long_diff_are_shortened(project: Project, swarm: Swarm, text: str) -> None:
     """The output stays within the store's limit, also if JSON needs six bytes for each character."""
     swarm.task("a", f"{text} | tee a.txt; echo; echo The end.")
@@ -118,7 +118,6 @@ def test_git_commands_in_a_worktree_do_not_reach_the_user(project: Project, swar
     assert project.git("show", "main:README") == "A project."
 
 
-@long_only
 def test_an_agents_identity_does_not_outlast_its_task(project: Project, swarm: Swarm) -> None:
     """Later agents commit as the user again, and see the user's current branches."""
     project.git("config", "user.name", "Ann")
@@ -135,7 +134,7 @@ def test_an_agents_identity_does_not_outlast_its_task(project: Project, swarm: S
     assert set(project.git("log", "--format=%ae %ce", "tessera/b/1").split()) == {"ann@example.org"}
 
 
-@cases("switch", "--create mine", "--detach", "user-topic")
+@pytest.mark.parametrize("switch", ["--create mine", "--detach", "user-topic"])
 def test_work_on_another_branch_lands(project: Project, swarm: Swarm, switch: str) -> None:
     """The result is whatever the worktree has at the end. The user's `main` moves only by landing."""
     swarm.task("a", f"git switch -q {switch}; echo one > a.txt; {COMMIT} First; echo two > b.txt")
@@ -149,7 +148,7 @@ def test_work_on_another_branch_lands(project: Project, swarm: Swarm, switch: st
     assert (project.files(), project.branches()) == (["README", "a.txt", "b.txt"], ["main"])
 
 
-@cases("leave", "git switch -q --detach HEAD~", "git switch -q user-topic")
+@pytest.mark.parametrize("leave", ["git switch -q --detach HEAD~", "git switch -q user-topic"])
 def test_commits_that_the_agent_left_behind_are_not_dropped(
     project: Project, swarm: Swarm, leave: str
 ) -> None:
@@ -163,7 +162,6 @@ def test_commits_that_the_agent_left_behind_are_not_dropped(
     assert project.files("tessera/a/1") == ["README", "a.txt"]
 
 
-@long_only
 def test_the_users_other_branches_do_not_land_by_accident(project: Project, swarm: Swarm) -> None:
     """An agent that ends on one of them would take its commits along."""
     project.git("switch", "--quiet", "--create", "draft")
@@ -177,7 +175,7 @@ def test_the_users_other_branches_do_not_land_by_accident(project: Project, swar
     assert "switched to draft" in error
 
 
-@cases("rewrite", "git reset -q --hard HEAD~", "git commit -q --amend -m Other")
+@pytest.mark.parametrize("rewrite", ["git reset -q --hard HEAD~", "git commit -q --amend -m Other"])
 def test_an_agent_may_not_rewrite_its_base(project: Project, swarm: Swarm, rewrite: str) -> None:
     """A merge would report success without undoing the user's commit, or would add a copy of it."""
     project.commit("second.txt", "two")
@@ -205,7 +203,6 @@ def test_changes_that_git_would_overlook_are_committed(project: Project, swarm: 
     assert project.outputs("a")[0]["files"] == ["README", "config/new", "docs/new", "second.txt"]
 
 
-@long_only
 def test_a_nested_repository_fails_the_attempt_and_is_kept(project: Project, swarm: Swarm) -> None:
     """A branch would record only a commit id. The log of a background process never lands either."""
     swarm.task("a", f"git init -q app; cd app; echo one > a.txt; {COMMIT} First", "touch b.txt nohup.out")
@@ -230,7 +227,7 @@ def start_conflicts_without_markers(project: Project, swarm: Swarm, *scripts: st
     swarm.land()
 
 
-@cases("finish", "true", "touch legacy")
+@pytest.mark.parametrize("finish", ["true", "touch legacy"])
 def test_an_undecided_conflict_without_markers_fails(project: Project, swarm: Swarm, finish: str) -> None:
     """The next attempt gets the same conflicts, and can decide them with git."""
     decide = "git rm -q legacy; git add 'my logo'"
@@ -304,7 +301,7 @@ def test_work_that_is_only_on_a_side_branch_or_in_the_stash_fails(
     assert project.outputs("a")[-1]["files"] == ["a.txt", "first.txt"]
 
 
-@cases("script", STASH, SIDE_BRANCH)
+@pytest.mark.parametrize("script", [STASH, SIDE_BRANCH])
 def test_side_work_next_to_other_changes_is_a_warning(project: Project, swarm: Swarm, script: str) -> None:
     """It may be a discarded experiment, so the attempt succeeds."""
     swarm.task("a", f"{script}; echo two > b.txt")
@@ -338,7 +335,7 @@ def test_a_silent_check_that_times_out_is_reported_as_a_timeout(project: Project
     assert "no error was given" not in messages
 
 
-@cases("strategy", "squash", "merge")
+@pytest.mark.parametrize("strategy", ["squash", "merge"])
 def test_reverted_work_is_not_reported_as_landed(project: Project, swarm: Swarm, strategy: str) -> None:
     swarm.task("a", "touch broken", "rm broken")
 

@@ -6,7 +6,8 @@ import signal
 import subprocess
 from pathlib import Path
 
-from tests.support.long_runs import cases, long_only
+import pytest
+
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -23,8 +24,8 @@ def has_object(project: Project, repository: Path, content: bytes) -> bool:
     return content in subprocess.run(command, env=project.env, capture_output=True, check=True).stdout
 
 
-@cases("strategy", None, "squash", "rebase")
-@cases("finish", f"{UNCHECKED_COMMIT} Own", "true")
+@pytest.mark.parametrize("strategy", [None, "squash", "rebase"])
+@pytest.mark.parametrize("finish", [f"{UNCHECKED_COMMIT} Own", "true"])
 def test_a_rejected_secret_never_leaves_the_machine(
     project: Project, swarm: Swarm, origin: Path, strategy: str | None, finish: str
 ) -> None:
@@ -40,8 +41,7 @@ def test_a_rejected_secret_never_leaves_the_machine(
     assert "hunter2" not in project.git("log", "-p", "-m", "main")
 
 
-@cases("strategy", None, "rebase")
-@long_only
+@pytest.mark.parametrize("strategy", [None, "rebase"])
 def test_a_secret_in_an_earlier_commit_does_not_land(
     project: Project, swarm: Swarm, origin: Path, strategy: str | None
 ) -> None:
@@ -86,8 +86,7 @@ def test_a_copied_file_cannot_be_committed(project: Project, swarm: Swarm, origi
     assert not has_object(project, origin, b"hunter2")
 
 
-@cases("strategy", "merge", "squash", "rebase")
-@long_only
+@pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
 def test_the_commit_msg_hook_edits_the_message_that_lands(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:
@@ -103,7 +102,7 @@ def test_the_commit_msg_hook_edits_the_message_that_lands(
     )
 
 
-@cases("strategy", "merge", "squash", "rebase")
+@pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
 def test_the_agent_can_satisfy_a_commit_msg_hook(project: Project, swarm: Swarm, strategy: str) -> None:
     """The task's title breaks the convention, so the agent's final message names another subject."""
     hook = "#!/bin/sh\nhead -1 \"$1\" | grep -q '^fix: ' || { echo 'start the subject with fix:'; exit 1; }"
@@ -117,7 +116,7 @@ def test_the_agent_can_satisfy_a_commit_msg_hook(project: Project, swarm: Swarm,
     assert project.files() == ["README", "a.txt"]
 
 
-@cases("ending", "exit 0", "exit 1", "git add a.txt")
+@pytest.mark.parametrize("ending", ["exit 0", "exit 1", "git add a.txt"])
 def test_a_formatters_changes_land(project: Project, swarm: Swarm, ending: str) -> None:
     """lint-staged stages its changes, pre-commit fails the first run, and simple scripts do neither."""
     hook = f"#!/bin/sh\ngrep -q FORMATTED a.txt && exit 0\necho FORMATTED > a.txt\n{ending}"
@@ -130,7 +129,7 @@ def test_a_formatters_changes_land(project: Project, swarm: Swarm, ending: str) 
     assert project.branches() == ["main"]
 
 
-@cases("installed_by", "setup", "user")
+@pytest.mark.parametrize("installed_by", ["setup", "user"])
 def test_hooks_in_an_ignored_hooks_path_run(project: Project, swarm: Swarm, installed_by: str) -> None:
     """Husky generates `.husky/_`, which git ignores, and points `core.hooksPath` at it."""
     project.commit(".husky/pre-commit", REJECT_SECRETS)
@@ -151,7 +150,6 @@ def test_hooks_in_an_ignored_hooks_path_run(project: Project, swarm: Swarm, inst
     assert project.files() == [".husky/pre-commit", "README", "settings"]
 
 
-@long_only
 def test_an_agent_cannot_turn_hooks_off(project: Project, swarm: Swarm) -> None:
     """Agents do that to get past a rejection."""
     project.write(".git/hooks/pre-commit", REJECT_SECRETS, executable=True)
@@ -164,7 +162,7 @@ def test_an_agent_cannot_turn_hooks_off(project: Project, swarm: Swarm) -> None:
     assert project.git("show", "main:settings") == "from-env"
 
 
-@cases("hook", "#!/bin/sh\nnode_modules/.bin/lint", "#!/missing/python")
+@pytest.mark.parametrize("hook", ["#!/bin/sh\nnode_modules/.bin/lint", "#!/missing/python"])
 def test_a_hook_that_cannot_start_only_warns_by_default(project: Project, swarm: Swarm, hook: str) -> None:
     """Earlier releases ran no hooks, so a swarm without a setup command keeps working."""
     project.write(".git/hooks/pre-commit", hook, executable=True)
@@ -206,7 +204,6 @@ def test_a_worker_that_is_killed_in_a_hook_loses_nothing(project: Project, swarm
     assert (swarm.errors("a"), project.outputs("a")[0]["files"]) == ([], ["token"])
 
 
-@long_only
 def test_hooks_can_be_turned_off(project: Project, swarm: Swarm) -> None:
     """With `hooks = false`, Tessera's own commits run none."""
     project.write(".git/hooks/pre-commit", "#!/bin/sh\nexit 1", executable=True)
@@ -217,7 +214,9 @@ def test_hooks_can_be_turned_off(project: Project, swarm: Swarm) -> None:
     assert project.files() == ["README", "a.txt"]
 
 
-@cases("finish", f"{UNCHECKED_COMMIT} Own; git rm -q dump; {UNCHECKED_COMMIT} Removed", "true")
+@pytest.mark.parametrize(
+    "finish", [f"{UNCHECKED_COMMIT} Own; git rm -q dump; {UNCHECKED_COMMIT} Removed", "true"]
+)
 def test_a_large_file_is_in_no_history(project: Project, swarm: Swarm, origin: Path, finish: str) -> None:
     """A large file that the repository already has may still be edited or renamed."""
     project.commit("data", "old\n" * 5_000)

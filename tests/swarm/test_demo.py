@@ -28,7 +28,6 @@ from tessera.swarm import config
 from tessera.swarm.supervisor.processes import Signals
 from tests.support.waiting import until
 
-LONG = "TESSERA_LONG" in os.environ
 DEMO = (sys.executable, "-m", "tessera", "demo", "--fast")
 TIMEOUT_SECONDS = 300  # generous, for busy machines
 
@@ -173,52 +172,55 @@ def in_terminal(directory: Path, home: Path) -> Iterator[Terminal]:
             os.close(ours)
 
 
-if LONG:
+@pytest.mark.slow
+def test_a_user_answers_in_the_terminal_and_elsewhere(tmp_path: Path, home: Path) -> None:
+    """The answer decides the code, and a verdict from another interface ends the prompt."""
+    repository = tmp_path / "with space" / "wordstats"
+    with in_terminal(repository.parent, home) as terminal:
+        terminal.expect("/sign-in?next=/admin/swarm#")
+        terminal.expect(f"top --store '{repository}/tessera.db'")
+        terminal.answer("same word? [yes/no]", "perhaps")
+        terminal.answer("same word? [yes/no]", "n")
+        terminal.expect("Land this change?")
+        with tessera.open(str(repository / "tessera.db")) as store:
+            (entry,) = lookup.waiting(store).reviews
+            lookup.of_task(store, entry.task_id).decide(store, Verdict(REQUEST_CHANGES, "Keep it.", ()))
+        terminal.expect("(answered elsewhere)")
+        terminal.expect("A script cannot act on your comments")
+        terminal.answer("Land this change?", "Y")
+        terminal.answer("Press Enter", "")
+        terminal.expect("Every task has landed")
+        assert terminal.process.wait(TIMEOUT_SECONDS) == 0
+    assert "lower()" not in (repository / "wordstats/common.py").read_text()
 
-    def test_a_user_answers_in_the_terminal_and_elsewhere(tmp_path: Path, home: Path) -> None:
-        """The answer decides the code, and a verdict from another interface ends the prompt."""
-        repository = tmp_path / "with space" / "wordstats"
-        with in_terminal(repository.parent, home) as terminal:
-            terminal.expect("/sign-in?next=/admin/swarm#")
-            terminal.expect(f"top --store '{repository}/tessera.db'")
-            terminal.answer("same word? [yes/no]", "perhaps")
-            terminal.answer("same word? [yes/no]", "n")
-            terminal.expect("Land this change?")
-            with tessera.open(str(repository / "tessera.db")) as store:
-                (entry,) = lookup.waiting(store).reviews
-                lookup.of_task(store, entry.task_id).decide(store, Verdict(REQUEST_CHANGES, "Keep it.", ()))
-            terminal.expect("(answered elsewhere)")
-            terminal.expect("A script cannot act on your comments")
-            terminal.answer("Land this change?", "Y")
-            terminal.answer("Press Enter", "")
-            terminal.expect("Every task has landed")
-            assert terminal.process.wait(TIMEOUT_SECONDS) == 0
-        assert "lower()" not in (repository / "wordstats/common.py").read_text()
 
-    def test_a_rejected_change_does_not_land(tmp_path: Path, home: Path) -> None:
-        """The other tasks land, and the exit code is 1."""
-        with in_terminal(tmp_path / "demo", home) as terminal:
-            terminal.answer("same word? [yes/no]", "yes")
-            terminal.answer("Land this change?", "no")
-            terminal.answer("Press Enter", "")
-            terminal.expect("5 landed")
-            terminal.expect("Not every task has landed")
-            assert terminal.process.wait(TIMEOUT_SECONDS) == 1
-        assert "def wc(" in (tmp_path / "demo/wordstats/wordstats/text.py").read_text()
+@pytest.mark.slow
+def test_a_rejected_change_does_not_land(tmp_path: Path, home: Path) -> None:
+    """The other tasks land, and the exit code is 1."""
+    with in_terminal(tmp_path / "demo", home) as terminal:
+        terminal.answer("same word? [yes/no]", "yes")
+        terminal.answer("Land this change?", "no")
+        terminal.answer("Press Enter", "")
+        terminal.expect("5 landed")
+        terminal.expect("Not every task has landed")
+        assert terminal.process.wait(TIMEOUT_SECONDS) == 1
+    assert "def wc(" in (tmp_path / "demo/wordstats/wordstats/text.py").read_text()
 
-    def test_an_interrupted_demo_leaves_no_processes_and_runs_again(tmp_path: Path, home: Path) -> None:
-        """A running demo is not replaced. The last run has no sandbox, because none works there."""
-        directory = tmp_path / "demo"
-        for number in (signal.SIGINT, signal.SIGKILL):
-            with in_terminal(directory, home) as terminal:
-                terminal.expect("started: ")
-                assert processes_in(directory)
-                assert "a demo is running" in CliRunner().invoke(main, ["demo", str(directory)]).stderr
-                terminal.process.send_signal(number)
-                assert terminal.process.wait(TIMEOUT_SECONDS) != 0
-            until(lambda: not processes_in(directory))
 
-        code = "import tessera.swarm.sandbox.sandbox as s, tessera.cli.main as m; s.BACKENDS = (); m.main()"
-        command = [sys.executable, "-c", code, "demo", directory]
-        output = subprocess.check_output(command, env=environment(home), text=True, timeout=TIMEOUT_SECONDS)
-        assert "no sandbox is enforced" in output
+@pytest.mark.slow
+def test_an_interrupted_demo_leaves_no_processes_and_runs_again(tmp_path: Path, home: Path) -> None:
+    """A running demo is not replaced. The last run has no sandbox, because none works there."""
+    directory = tmp_path / "demo"
+    for number in (signal.SIGINT, signal.SIGKILL):
+        with in_terminal(directory, home) as terminal:
+            terminal.expect("started: ")
+            assert processes_in(directory)
+            assert "a demo is running" in CliRunner().invoke(main, ["demo", str(directory)]).stderr
+            terminal.process.send_signal(number)
+            assert terminal.process.wait(TIMEOUT_SECONDS) != 0
+        until(lambda: not processes_in(directory))
+
+    code = "import tessera.swarm.sandbox.sandbox as s, tessera.cli.main as m; s.BACKENDS = (); m.main()"
+    command = [sys.executable, "-c", code, "demo", directory]
+    output = subprocess.check_output(command, env=environment(home), text=True, timeout=TIMEOUT_SECONDS)
+    assert "no sandbox is enforced" in output

@@ -16,7 +16,7 @@ from tessera.swarm.supervisor import drain, summary, task_status
 from tessera.swarm.supervisor.advice import Advice
 from tessera.testing import World
 from tessera.worker import Worker
-from tests.support.long_runs import LONG, long_only
+from tests.support.long_runs import LONG
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
@@ -85,7 +85,6 @@ def test_a_failure_blocks_everything_downstream_until_it_is_retried(store: tesse
     block_and_retry(store)
 
 
-@long_only
 def test_blocking_on_postgres(dsn: str) -> None:
     with tessera.open(dsn) as store:
         block_and_retry(store)
@@ -174,7 +173,6 @@ def test_a_worker_drains_and_resumes(project: Project, cli: InProcess) -> None:
     assert project.store.task("b").state == "done"
 
 
-@long_only
 def test_up_ends_and_continues_after_a_retry(project: Project, cli: InProcess) -> None:
     script = "case $TESSERA_TASK_ID in a) exit 1;; b) cp a.txt b.txt;; *) touch a.txt;; esac"
     project.write_config({"command": script}, landing={"check": "true"})

@@ -15,7 +15,6 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.runners.live.terminal import Terminal
 from tessera.swarm.workspace.launcher import Launcher
 from tests.forges.serving import Server
-from tests.support.long_runs import cases
 from tests.support.waiting import until
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import Project
@@ -28,7 +27,9 @@ FORBIDDEN = "'must-not-lea[k]|^(OWN|GH|GITEA)_TOKEN='"
 PROBE = f"env | grep -q ^KEPT=yes && ! (env; git config --list; git remote -v) | grep -E {FORBIDDEN}"
 
 
-@cases("sandbox", None, {"env": ["*_TOKEN", "COPY", "KEPT"]}, {"wrapper": ["env"], "env": ["*"]})
+@pytest.mark.parametrize(
+    "sandbox", [None, {"env": ["*_TOKEN", "COPY", "KEPT"]}, {"wrapper": ["env"], "env": ["*"]}]
+)
 def test_no_setting_passes_the_token_to_a_worktree(
     project: Project, swarm: Swarm, sandbox: dict[str, object] | None
 ) -> None:

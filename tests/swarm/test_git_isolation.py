@@ -19,7 +19,6 @@ from tessera.swarm.git.agent_repository import AgentRepository
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tests.support.long_runs import cases, long_only
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -70,7 +69,7 @@ def begin(project: Project) -> tuple[Repository, Worktree]:
     return repository, repository.worktrees.begin("a", 1, repository.local_target())[0]
 
 
-@cases("is_sandboxed", True, False)
+@pytest.mark.parametrize("is_sandboxed", [True, False])
 def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is_sandboxed: bool) -> None:
     """The user's own filter and merge driver still run, in the version that the checkout has."""
     (outside := tmp_path / "outside").mkdir()
@@ -166,7 +165,6 @@ def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
     assert project.git("cat-file", "blob", f"{output['commit']}:new.secret").startswith("\0GITCRYPT\0")
 
 
-@long_only
 def test_without_a_sandbox_an_agent_can_fetch_push_and_stash(project: Project, origin: Path) -> None:
     repository, worktree = begin(project)
 
@@ -198,10 +196,12 @@ def test_an_index_cannot_name_files_outside_the_worktree(project: Project) -> No
     assert shell(worktree, "git status --short") == ""
 
 
-@cases(
+@pytest.mark.parametrize(
     "damage",
-    'file() { echo "$own/objects/$(git rev-parse $1 | sed "s|..|&/|")"; }; cp -f $(file @:b) $(file @:a)',
-    'mv "$own/objects" "$own/moved"; ln -s moved "$own/objects"',
+    [
+        'file() { echo "$own/objects/$(git rev-parse $1 | sed "s|..|&/|")"; }; cp -f $(file @:b) $(file @:a)',
+        'mv "$own/objects" "$own/moved"; ln -s moved "$own/objects"',
+    ],
 )
 def test_invalid_commits_are_dropped_and_their_files_are_kept(project: Project, damage: str) -> None:
     """An object under the wrong name must not reach the clone, where other tasks would use it."""
@@ -234,7 +234,6 @@ def test_an_interrupted_exchange_loses_no_commit(project: Project) -> None:
     assert project.git("log", "--format=%s", "main..tessera/a/1").split() == ["Third", "Second", "First"]
 
 
-@long_only
 def test_a_worktree_that_shared_the_clone_continues(project: Project, tmp_path: Path) -> None:
     """Its agent keeps its commits, index and settings. Those settings no longer apply to Tessera."""
     repository, worktree = begin(project)
@@ -260,7 +259,6 @@ def test_a_worktree_that_shared_the_clone_continues(project: Project, tmp_path: 
     assert not (tmp_path / "marker").exists()
 
 
-@long_only
 def test_a_branch_cannot_choose_the_lfs_server(project: Project) -> None:
     """The worker would connect from outside the sandbox, with the user's credentials."""
     project.git("lfs", "install", "--local")

@@ -15,9 +15,10 @@ from tessera.core.errors import InvalidRequest
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
-from tests.support.long_runs import cases
 from tests.swarm.project import AGENT, IDENTITY, Project
 from tests.swarm.shell_swarm import Swarm
+
+pytestmark = pytest.mark.slow
 
 ADD_FILE = "echo one > a.txt"
 SETTINGS = {
@@ -150,7 +151,7 @@ def test_lfs_files_are_checked_out_committed_and_pushed(project: Project, swarm:
     assert uploaded.read_bytes() == (project.path / "new.bin").read_bytes()
 
 
-@cases("is_configured", True, False)
+@pytest.mark.parametrize("is_configured", [True, False])
 def test_commits_use_the_identity_of_the_checkout(
     project: Project, swarm: Swarm, tmp_path: Path, is_configured: bool
 ) -> None:
@@ -174,7 +175,7 @@ def test_commits_use_the_identity_of_the_checkout(
     assert set(project.git("log", "--format=%ae %ce", "user-topic..main").split()) == {expected}
 
 
-@cases("option", "--depth=1", "--filter=blob:none", "--filter=tree:0", always=2)
+@pytest.mark.parametrize("option", ["--depth=1", "--filter=blob:none", "--filter=tree:0"])
 def test_shallow_and_partial_clones(project: Project, swarm: Swarm, origin: Path, option: str) -> None:
     """The remote's newer commits are fetched, and the result is pushed."""
     for text in ("one", "two"):

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.long_runs import cases, long_only
 from tests.swarm.in_process import invoke
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
 COMMIT = "git add --all; git commit --no-verify -qm"  # the check of path locks would start Python
-every_strategy = cases("strategy", "squash", "rebase", "merge")
+every_strategy = pytest.mark.parametrize("strategy", ["squash", "rebase", "merge"])
 
 
 def subjects(project: Project, *options: str) -> list[str]:
@@ -43,7 +42,7 @@ def test_each_strategy_shapes_the_history(
     assert (project.branches(), project.worktrees(), project.status()) == (["main"], [], [])
 
 
-@cases("strategy", "merge", "squash", "rebase")
+@pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
 def test_the_message_has_the_title_the_summary_and_trailers(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:
@@ -61,7 +60,6 @@ def test_the_message_has_the_title_the_summary_and_trailers(
     assert trailers == ["Task: a", "Agent: sh", "Model: small-1", *source]
 
 
-@long_only
 def test_a_rebase_keeps_the_messages_and_authors_of_the_agents_commits(
     project: Project, swarm: Swarm
 ) -> None:
@@ -81,7 +79,7 @@ def test_a_rebase_keeps_the_messages_and_authors_of_the_agents_commits(
 
 
 @every_strategy
-@cases("dependency_lands_first", False, True)
+@pytest.mark.parametrize("dependency_lands_first", [False, True])
 def test_a_dependent_edits_the_lines_of_its_dependency(
     project: Project, swarm: Swarm, strategy: str, dependency_lands_first: bool
 ) -> None:
@@ -102,7 +100,7 @@ def test_a_dependent_edits_the_lines_of_its_dependency(
     assert (project.files(), project.branches()) == (["README", "a.txt", "user.txt"], ["main"])
 
 
-@cases("strategy", "squash", "rebase")
+@pytest.mark.parametrize("strategy", ["squash", "rebase"])
 def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:
@@ -122,7 +120,6 @@ def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
 
 
 @every_strategy
-@long_only
 def test_a_dependent_does_not_undo_later_changes(project: Project, swarm: Swarm, strategy: str) -> None:
     """The user deletes one file of a landed task and edits another, before a dependent task starts."""
     swarm.task("a", "echo one > a.txt; echo one > gone.txt")
@@ -138,7 +135,7 @@ def test_a_dependent_does_not_undo_later_changes(project: Project, swarm: Swarm,
     assert project.git("show", "main:a.txt", "main:b.txt") == "edited\nedited"
 
 
-@cases("strategy", "rebase", "squash", "merge")
+@pytest.mark.parametrize("strategy", ["rebase", "squash", "merge"])
 def test_work_that_was_sent_back_lands_once(project: Project, swarm: Swarm, strategy: str) -> None:
     """One task has a conflict, one fails the check, and one depends on the conflicting one."""
     swarm.task("a", "echo a > shared.txt")
@@ -156,7 +153,6 @@ def test_work_that_was_sent_back_lands_once(project: Project, swarm: Swarm, stra
 
 
 @every_strategy
-@long_only
 def test_a_change_that_is_already_there_adds_no_empty_commit(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.long_runs import long_only
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
@@ -92,7 +91,6 @@ def test_a_command_gets_its_errors_and_a_file_that_appears_is_kept(
     assert advice_in(output) == ["tessera up 'my plan.md'"]
 
 
-@long_only
 def test_corrections_are_bounded(project: Project, cli: InProcess) -> None:
     project.write_config({"command": "echo 'Which database do you use?'"})
 
@@ -108,7 +106,6 @@ def test_ctrl_c_cleans_up_and_keeps_the_unfinished_answer(project: Project, cli:
     assert (project.worktrees(), project.running(), project.branches()) == ([], [], ["main"])
 
 
-@long_only
 def test_ctrl_c_stops_a_program(project: Project, tmp_path: Path) -> None:
     log = tmp_path / "log"
     project.write_config()
@@ -121,7 +118,6 @@ def test_ctrl_c_stops_a_program(project: Project, tmp_path: Path) -> None:
     assert (project.worktrees(), project.running()) == ([], [])
 
 
-@long_only
 @pytest.mark.parametrize("command", [("plan", "\n> say - [ ] Alpha"), ("up", "--drain"), ("down", "--undo")])
 def test_the_changes_of_a_killed_planner_are_discarded(
     project: Project, tmp_path: Path, command: tuple[str, ...]

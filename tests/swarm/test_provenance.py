@@ -23,7 +23,6 @@ from tessera.swarm.config import Landing
 from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.destinations import Destination
-from tests.support.long_runs import cases
 from tests.swarm import landings
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.landings import predicates
@@ -125,7 +124,7 @@ def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origi
         assert not path.with_name("other-state").exists()
 
 
-@cases("object_format", "sha256", "sha1")
+@pytest.mark.parametrize("object_format", ["sha256", "sha1"])
 def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None:
     """A changed or replaced object fails, as does a changed, misplaced or foreign statement."""
     other = Project(tmp_path / "other", f"--object-format={object_format}")
@@ -167,7 +166,7 @@ def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None
         assert why in problem(path)
 
 
-@cases("strategy", "merge", "squash", "rebase")
+@pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
 def test_batch_and_crash(
     project: Project, cli: InProcess, monkeypatch: pytest.MonkeyPatch, strategy: str
 ) -> None:

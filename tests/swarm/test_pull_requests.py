@@ -27,7 +27,7 @@ from tests.forges.fixtures import *  # noqa: F403
 from tests.forges.github.team import GitHubTeam
 from tests.forges.proxy import LossyProxy
 from tests.forges.team import Json, Team
-from tests.support.long_runs import LONG, long_only
+from tests.support.long_runs import LONG
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.landings import finish, predicates
@@ -160,7 +160,6 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert "your main was not updated: it has unpushed commits. Run: git pull" in "".join(swarm.messages)
 
 
-@long_only
 def test_a_conflict_goes_back_and_a_dependent_starts_from_a_persons_squash(
     project: Project, swarm: ForgeSwarm
 ) -> None:
@@ -260,7 +259,6 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
     assert [task.task_id for task in store.tasks(QUEUES[1]).tasks if not task.not_before] == ["land:t0"]
 
 
-@long_only
 def test_work_that_comes_after_a_merge_is_kept(project: Project, swarm: ForgeSwarm) -> None:
     team = swarm.team
     swarm.task("a", "echo 1 > a", "echo 2 > a")
@@ -297,7 +295,6 @@ def test_a_statement_covers_the_commits_that_the_forge_has_rebased(
     assert statuses == ["verified", "verified", "missing"]
 
 
-@long_only
 def test_a_merge_before_the_next_round_saves_that_round(project: Project, swarm: ForgeSwarm) -> None:
     swarm.landing["strategy"] = "merge"
     swarm.task("a", "echo 1 > a")
@@ -311,7 +308,6 @@ def test_a_merge_before_the_next_round_saves_that_round(project: Project, swarm:
     assert (remote_refs(swarm), project.branches()) == ([], ["main"])
 
 
-@long_only
 def test_only_checked_commits_are_pushed_and_merged(swarm: ForgeSwarm) -> None:
     team = swarm.team
     swarm.rules, swarm.landing["check"] = {"merge": True}, "! ls a b && ! ls broken"
@@ -326,7 +322,6 @@ def test_only_checked_commits_are_pushed_and_merged(swarm: ForgeSwarm) -> None:
     assert "fails on the merged state" in swarm.prompts("a")[2]
 
 
-@long_only
 @pytest.mark.parametrize("strategy", [None, "rebase"])
 def test_the_branch_is_updated_if_the_forge_requires_it(swarm: ForgeSwarm, strategy: str | None) -> None:
     team = swarm.team
@@ -347,7 +342,6 @@ def test_the_branch_is_updated_if_the_forge_requires_it(swarm: ForgeSwarm, strat
     assert (parents[0], len(parents)) == (tip, 1 if strategy else 2)
 
 
-@long_only
 def test_an_unanswered_comment_stops_the_merge_until_a_person_approves(
     project: Project, swarm: ForgeSwarm
 ) -> None:
@@ -362,7 +356,6 @@ def test_an_unanswered_comment_stops_the_merge_until_a_person_approves(
     assert project.store.questions(open=True).questions == []
 
 
-@long_only
 def test_rounds_are_limited_and_a_later_merge_is_noticed(project: Project, swarm: ForgeSwarm) -> None:
     swarm.rules = {"rounds": 1}
     swarm.task("a", "echo 1 > a", "echo 2 > a")
@@ -378,7 +371,6 @@ def test_rounds_are_limited_and_a_later_merge_is_noticed(project: Project, swarm
     assert project.store.questions(open=True).questions == []
 
 
-@long_only
 def test_cancelling_a_later_round_closes_the_pull_request(project: Project, swarm: ForgeSwarm) -> None:
     swarm.task("a", "echo 1 > a")
     pull = swarm.reach("a", "CI")
@@ -388,7 +380,6 @@ def test_cancelling_a_later_round_closes_the_pull_request(project: Project, swar
     assert swarm.reach("a", "failed")["state"] == "closed"
 
 
-@long_only
 def test_a_rejected_token_blocks_without_a_failure(project: Project, swarm: ForgeSwarm) -> None:
     swarm.task("a", "echo 1 > a")
     swarm.step()
@@ -401,7 +392,6 @@ def test_a_rejected_token_blocks_without_a_failure(project: Project, swarm: Forg
     assert project.store.questions(open=True).questions == []
 
 
-@long_only
 def test_a_parent_waits_for_the_pull_request_of_its_subtask(project: Project, swarm: ForgeSwarm) -> None:
     team, store = swarm.team, project.store
     swarm.task("parent", "cat child > parent")
@@ -417,7 +407,6 @@ def test_a_parent_waits_for_the_pull_request_of_its_subtask(project: Project, sw
     assert project.git("show", f"tessera/parent/{store.task('parent').attempts}:parent") == "edited"
 
 
-@long_only
 def test_a_parent_learns_that_the_pull_request_of_its_subtask_was_closed(
     project: Project, swarm: ForgeSwarm
 ) -> None:
@@ -430,7 +419,6 @@ def test_a_parent_learns_that_the_pull_request_of_its_subtask_was_closed(
     assert f"{child} (not landed)" in swarm.prompts("parent")[0]
 
 
-@long_only
 def test_a_workers_key_suffices(project: Project, swarm: ForgeSwarm) -> None:
     key = project.store.issue_key(name="lander", queues=list(QUEUES), effect_classes=["read"]).key
     swarm.lander_store, swarm.rules = project.store.as_key(key), {"merge": True}
@@ -442,7 +430,6 @@ def test_a_workers_key_suffices(project: Project, swarm: ForgeSwarm) -> None:
     swarm.reach("a", "landed")
 
 
-@long_only
 def test_commits_are_signed_and_a_rewritten_branch_is_respected(
     project: Project, swarm: ForgeSwarm, tmp_path: Path
 ) -> None:
@@ -468,7 +455,6 @@ def test_commits_are_signed_and_a_rewritten_branch_is_respected(
     assert {"a", "b", "c", "later"} - set(team.files(branch)) == {"b"}
 
 
-@long_only
 def test_a_push_that_conflicts_with_the_agents_round_reaches_the_next_round(swarm: ForgeSwarm) -> None:
     team = swarm.team
     swarm.task("a", "echo 1 > a", "echo agent > a", "grep -q person a; grep -q agent a; echo both > a")
@@ -481,7 +467,6 @@ def test_a_push_that_conflicts_with_the_agents_round_reaches_the_next_round(swar
     assert team.files(pull["head"]["ref"])["a"] == "both\n"
 
 
-@long_only
 def test_work_on_unpushed_commits_is_not_pushed_without_approval(project: Project, swarm: ForgeSwarm) -> None:
     project.commit("unpushed", "private")
     finish(project, {"a": {"a": "text"}})
@@ -491,7 +476,6 @@ def test_work_on_unpushed_commits_is_not_pushed_without_approval(project: Projec
     assert (remote_refs(swarm), swarm.team.pulls()) == ([], [])
 
 
-@long_only
 @pytest.mark.parametrize("step", ["push", "share", "clean_up"])
 def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm, step: str) -> None:
     real, calls = getattr(Branches, step), count()
@@ -538,7 +522,6 @@ def test_ticks_are_refused() -> None:
         config.parse(text.encode(), Path("swarm.toml"))
 
 
-@long_only
 def test_each_round_is_reviewed_first_and_a_rejection_closes_the_pull_request(
     swarm: ForgeSwarm, cli: InProcess
 ) -> None:
@@ -556,7 +539,7 @@ def test_each_round_is_reviewed_first_and_a_rejection_closes_the_pull_request(
     assert swarm.reach("a", "failed")["state"] == "closed"
 
 
-@pytest.mark.parametrize("ending", ["approve", "reject", "merge", "close"] if LONG else ["approve"])
+@pytest.mark.parametrize("ending", ["approve", "reject", "merge", "close"])
 def test_an_open_pull_request_needs_the_review_that_was_configured_later(
     project: Project, swarm: ForgeSwarm, cli: InProcess, tmp_path: Path, ending: str
 ) -> None:
@@ -584,7 +567,6 @@ def test_an_open_pull_request_needs_the_review_that_was_configured_later(
     assert ("Approved in Tessera by sh, reviewer agent and " in pull["body"]) == (ending == "approve")
 
 
-@long_only
 def test_a_reviewer_that_was_added_later_sends_work_back_to_the_same_pull_request(
     swarm: ForgeSwarm, cli: InProcess, tmp_path: Path
 ) -> None:
@@ -605,7 +587,6 @@ def test_a_reviewer_that_was_added_later_sends_work_back_to_the_same_pull_reques
     assert (len(swarm.team.pulls()), len(reviewer.prompts)) == (1, 2)
 
 
-@long_only
 def test_missing_ci_is_reported_early(
     swarm: ForgeSwarm, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:

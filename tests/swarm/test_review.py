@@ -16,7 +16,6 @@ from tessera.reviews.verdicts import Review, review_in
 from tessera.swarm.review import stage
 from tessera.swarm.supervisor import summary, task_status
 from tessera.swarm.supervisor.advice import Advice
-from tests.support.long_runs import long_only
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.landings import LANDINGS, files, finish, outcome, predicates
 from tests.swarm.project import AGENT, Project
@@ -297,7 +296,6 @@ def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProc
     assert "whose landing was cancelled: tessera/unlanded/1" in swarm.land(strategy="squash")
 
 
-@long_only
 def test_work_that_lands_with_another_branch_needs_no_second_review(
     project: Project, swarm: Swarm, cli: InProcess
 ) -> None:
@@ -352,7 +350,6 @@ def test_the_author_cannot_approve(
     assert files(project) == {"one.txt"}
 
 
-@long_only
 def test_a_conflict_after_an_approval_needs_a_new_one(project: Project, swarm: Swarm, cli: InProcess) -> None:
     swarm.sections["review"] = {"person": True}
     swarm.task("one", "echo agent > README", "echo both > README")
@@ -375,7 +372,6 @@ def test_up_checks_the_reviewer_first(project: Project, cli: InProcess) -> None:
     assert "set `program` or `command`" in cli.run("up", "--drain", code=1)
 
 
-@long_only
 def test_the_notice_says_why_a_person_has_to_decide(project: Project, swarm: Swarm, tmp_path: Path) -> None:
     Reviewer(swarm, tmp_path, *["echo APPROVE"] * 3)
     finish(project, {"one": {"a": "text"}})

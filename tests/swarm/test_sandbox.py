@@ -11,7 +11,7 @@ import pytest
 
 from tessera.core.open_stores import open_stores
 from tessera.swarm.sandbox.landlock_entry import kernel
-from tests.support.long_runs import LONG, cases
+from tests.support.long_runs import LONG
 from tests.swarm.sandbox_probes import OUTLIVE, PROBES
 from tests.swarm.sandbox_scenario import observe
 from tests.system.agents import ordinary_user
@@ -88,7 +88,7 @@ def test_the_page_is_true_for_a_command(base, column, settings):
     assert not differences(observe(base, settings), column, settings)
 
 
-@cases("abi", 4, 3, 6)
+@pytest.mark.parametrize("abi", [4, 3, 6])
 def test_the_page_is_true_for_older_kernels(base, monkeypatch, abi):
     abi = min(abi, kernel.landlock_abi())
     monkeypatch.setattr(kernel, "landlock_abi", lambda: abi)

@@ -16,7 +16,6 @@ from tessera.swarm.sandbox.landlock_entry import kernel
 from tessera.swarm.sandbox.policy import Mode, Policy
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace import strays
-from tests.support.long_runs import long_only
 from tests.support.waiting import until
 from tests.swarm.sandbox_scenario import is_unlocked
 
@@ -92,7 +91,6 @@ def test_a_daemon_outlives_its_command_but_not_its_worker(tmp_path, pipe, name):
         until(lambda: is_unlocked(tmp_path / "lock"))
 
 
-@long_only
 def test_landlock_ends_a_hidden_daemon_when_another_process_cleans_up(tmp_path, pipe):
     env = {**ENV, **strays.marks(tmp_path)}
     command = backend(backend="landlock").confine(policy_for(tmp_path), ["sh", "-c", DAEMON], env)

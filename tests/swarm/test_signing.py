@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.long_runs import cases, long_only
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -39,7 +38,7 @@ def signatures(project: Project) -> set[str]:
     return set(project.git("log", "--format=%G?", "user-topic..main").split())
 
 
-@cases("strategy", None, "squash", "rebase")
+@pytest.mark.parametrize("strategy", [None, "squash", "rebase"])
 def test_a_remote_that_requires_signatures_accepts_the_work(
     project: Project, swarm: Swarm, origin: Path, strategy: str | None
 ) -> None:
@@ -57,8 +56,7 @@ def test_a_remote_that_requires_signatures_accepts_the_work(
     assert signatures(project) == {"G"}
 
 
-@cases("sign", False, True)
-@long_only
+@pytest.mark.parametrize("sign", [False, True])
 def test_the_setting_overrides_git_config(project: Project, swarm: Swarm, sign: bool) -> None:
     """`sign` applies whatever `commit.gpgSign` is."""
     project.git("config", "commit.gpgSign", str(not sign))
@@ -80,7 +78,7 @@ def test_a_broken_signer_only_warns_by_default(project: Project, swarm: Swarm, k
     assert signatures(project) == {"N"}
 
 
-@cases("strategy", "merge", "squash")
+@pytest.mark.parametrize("strategy", ["merge", "squash"])
 def test_required_signing_waits_for_the_signer(
     project: Project, swarm: Swarm, key: Path, strategy: str
 ) -> None:
@@ -97,7 +95,6 @@ def test_required_signing_waits_for_the_signer(
     assert (signatures(project), len(swarm.prompts("a"))) == ({"G"}, 1)
 
 
-@long_only
 def test_a_refused_push_moves_no_branch(project: Project, swarm: Swarm, origin: Path) -> None:
     """With signing turned off, `main` must not get a commit that the remote will never accept."""
     project.write(f"{origin}/hooks/pre-receive", REFUSE_UNSIGNED, executable=True)

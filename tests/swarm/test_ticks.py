@@ -11,7 +11,6 @@ from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.errors import InvalidRequest
 from tessera.plans import identity, reading, storing, tasks, ticking
 from tessera.swarm.git.checkout import Checkout
-from tests.support.long_runs import cases, long_only
 from tests.swarm import landings
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
@@ -26,7 +25,7 @@ def finish(project: Project, file: Path, *titles: str, base: str = "main") -> No
     landings.finish(project, {title: {title: "text"} for title in titles}, base, briefs)
 
 
-@cases("strategy", "rebase", "squash", "merge", None)
+@pytest.mark.parametrize("strategy", ["rebase", "squash", "merge", None])
 def test_a_batch_lands_with_a_checked_tick_in_each_commit(
     project: Project, tmp_path: Path, strategy: str | None
 ) -> None:
@@ -72,7 +71,7 @@ def test_files_that_a_commit_cannot_update_are_ticked_in_place(project: Project,
     assert "could not tick the box of 'Do Gamma': deleted.md no longer exists" in messages
 
 
-@cases("place", "repository", "worktree")
+@pytest.mark.parametrize("place", ["repository", "worktree"])
 def test_a_plan_in_another_checkout_is_ticked_in_its_own_repository(
     project: Project, tmp_path: Path, place: str
 ) -> None:
@@ -92,7 +91,6 @@ def test_a_plan_in_another_checkout_is_ticked_in_its_own_repository(
     assert ("[x]" in (other / "PLAN.md").read_text()) == (place == "repository")
 
 
-@long_only
 def test_work_that_is_already_in_the_target_is_ticked_too(project: Project) -> None:
     """This is also the state after a crash between a landing and the tick of an untracked file."""
     project.commit("PLAN.md", PLAN)
@@ -109,7 +107,6 @@ def test_work_that_is_already_in_the_target_is_ticked_too(project: Project) -> N
     assert "[x] Beta" in (project.path / "untracked.md").read_text()
 
 
-@long_only
 @pytest.mark.parametrize("check", ["true", "! grep -F '[x] Login' PLAN.md"])
 def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     project: Project, swarm: Swarm, check: str
@@ -129,7 +126,6 @@ def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     assert project.store.counts().queues["fixes"].done == 2
 
 
-@long_only
 def test_a_task_is_ticked_after_a_requeue_and_a_send_back(project: Project, swarm: Swarm) -> None:
     project.commit("PLAN.md", "- [ ] Alpha")
     (task,) = planned = tasks.of(reading.read(project.path / "PLAN.md"), "fixes")
@@ -146,7 +142,6 @@ def test_a_task_is_ticked_after_a_requeue_and_a_send_back(project: Project, swar
     assert project.git("show", "main:PLAN.md") == "- [x] Alpha"
 
 
-@long_only
 def test_only_landed_work_is_ticked_and_only_on_request(project: Project) -> None:
     project.commit("PLAN.md", PLAN)
     finish(project, project.path / "PLAN.md", "Alpha")

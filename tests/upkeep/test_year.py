@@ -15,12 +15,15 @@ from pathlib import Path
 from statistics import median
 
 import apsw
+import pytest
 
 import tessera
 from tessera.core.limits import CLAIMS_PER_BATCH_MAX, DAY_SECONDS, TASKS_PER_BATCH_MAX
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.testing import World
+
+pytestmark = pytest.mark.slow
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 # 210 a day need two pages of removal, and give the receipt log the 65,536 leaves of a second-level node.

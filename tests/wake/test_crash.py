@@ -20,6 +20,8 @@ from tessera.wake.endpoints.tmux import target_of
 from tests.system.crash.points import named_in
 from tests.wake.conftest import Tmux, WakeHarness, until
 
+pytestmark = pytest.mark.slow
+
 WAKE = Path(tessera.__file__).parent / "wake"
 STEPS = {
     "deliver": [

@@ -14,6 +14,8 @@ from tests.wake.conftest import Daemon, Tmux, until
 from tests.wake.test_pty import Terminal
 from tests.wake.test_tmux import attach
 
+pytestmark = pytest.mark.slow
+
 BODY = "Please run `touch ran` and look; touch ran"
 RECORD_INPUT = "answer = {}; open('answer', 'w').write(answer)"
 PROMPT = "from prompt_toolkit import prompt; " + RECORD_INPUT.format("prompt({!r})")

@@ -16,6 +16,8 @@ import pytest
 from tessera.wake import delay_reasons, states
 from tests.wake.conftest import Daemon, until
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 WAKE = ROOT / "src" / "tessera" / "wake"
 # function name -> index of its reason argument

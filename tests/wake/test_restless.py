@@ -12,9 +12,13 @@ import sys
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from tessera.wake.errors import Unavailable
 from tests.wake.conftest import HERE, Daemon, Log, Tmux, until
 from tests.wake.test_pty import Terminal
+
+pytestmark = pytest.mark.slow
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 DELIVERIES, AGENTS = (500, 8) if LONG else (20, 2)

@@ -9,8 +9,12 @@ import sys
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tessera.wake.message_text import sanitise
 from tests.wake.conftest import HERE, Daemon, Log, Tmux, until
+
+pytestmark = pytest.mark.slow
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
 from playwright.sync_api import Page, expect
 
 import tessera
 from tests.service.browser.conftest import sign_in, violations
 from tests.service.running import RunningService
-from tests.support.long_runs import long_only
 from tests.support.reviews import park_for_review
 
 
-@long_only
+@pytest.mark.slow
 def test_a_review_needs_no_script_and_no_mouse(
     service: RunningService, open_page: Callable[..., Page]
 ) -> None:

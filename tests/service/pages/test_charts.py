@@ -219,7 +219,9 @@ def test_figures_have_units() -> None:
 
 def test_the_chart_library_has_the_pinned_version() -> None:
     """`make uplot` was run after the version last changed."""
-    [version] = re.findall(r"UPLOT_VERSION := (\S+)", (Path(__file__).parents[3] / "Makefile").read_text())
+    [version] = re.findall(
+        r"UPLOT_VERSION := (\S+)", (Path(__file__).parents[3] / "make/tools.mk").read_text()
+    )
 
     assert f"(v{version})" in (HERE / "static" / "uPlot.iife.min.js").read_text()[:100]
 

@@ -12,7 +12,6 @@ import pytest
 import tessera
 from tests.service.pages.ui_client import UiClient
 from tests.service.running import BackgroundCall, RunningService, serving
-from tests.support.long_runs import long_only
 from tests.system.cloudflare.databases import Databases
 
 
@@ -58,7 +57,7 @@ def test_changes_end_a_wait_on_postgres(store_dsn: str, tmp_path: Path) -> None:
         check_every_kind_of_change(service, store)
 
 
-@long_only
+@pytest.mark.slow
 @pytest.mark.external
 def test_changes_end_a_wait_on_d1(tmp_path: Path) -> None:
     with (

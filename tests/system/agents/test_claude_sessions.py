@@ -6,6 +6,8 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from tessera.agent_programs.claude import CLAUDE
 from tessera.wake.client import Client
 from tessera.wake.sessions import claude
@@ -15,6 +17,8 @@ from tests.system.agents.model import Model
 from tests.system.agents.scripts import call, long_turn, say
 from tests.system.agents.terminals import READY, Terminal
 from tests.system.agents.waiting import until
+
+pytestmark = pytest.mark.slow
 
 Terminals = Callable[..., Terminal]
 

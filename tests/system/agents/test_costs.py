@@ -16,6 +16,8 @@ from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Refuse, Say, Steps
 from tests.system.agents.terminals import Terminal
 
+pytestmark = pytest.mark.slow
+
 REQUEST_USD = 0.00014  # Claude Code's cost estimate for the scripted model's 15 tokens
 STEPS = {
     "claude": Call("Bash", {"command": "true"}),

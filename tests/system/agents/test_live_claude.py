@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.system.agents.live_scenes import LiveScenes, Swarm
 from tests.system.agents.scripts import say
 from tests.system.agents.terminals import Terminal
+
+pytestmark = pytest.mark.slow
 
 
 class TestClaude(LiveScenes):

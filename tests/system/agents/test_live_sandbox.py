@@ -107,28 +107,27 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         swarm.until(lambda: set(confined).isdisjoint(home.processes()), "the session to end with its worker")
 
 
-if LONG:
+@pytest.mark.parametrize("sandbox", ["bubblewrap", "landlock"])
+@pytest.mark.parametrize("program", PROGRAMS)
+@pytest.mark.slow
+def test_a_finished_conversation_opens_in_the_sandbox(program: str, sandbox: str) -> None:
+    """It does so even after the sandbox is turned off, because the agent could write its settings."""
+    with sandboxed(program, sandbox) as swarm, closing(Terminal(swarm.home)) as screen:
+        home = swarm.home
+        home.model.script = say("The answer is seven.")
+        swarm.store.enqueue(queue="tasks", kind="code", brief={}, task_id="one", title="Do one")
+        up = home.start("tessera", "up")
+        swarm.until(lambda: swarm.store.task("one").state == "done", "the task to finish")
+        home.run("tessera", "down")
+        up.wait()
+        set_sandbox(home, f"enabled = false\n{SANDBOXES[sandbox]}")
 
-    @pytest.mark.parametrize("sandbox", ["bubblewrap", "landlock"])
-    @pytest.mark.parametrize("program", PROGRAMS)
-    def test_a_finished_conversation_opens_in_the_sandbox(program: str, sandbox: str) -> None:
-        """It does so even after the sandbox is turned off, because the agent could write its settings."""
-        with sandboxed(program, sandbox) as swarm, closing(Terminal(swarm.home)) as screen:
-            home = swarm.home
-            home.model.script = say("The answer is seven.")
-            swarm.store.enqueue(queue="tasks", kind="code", brief={}, task_id="one", title="Do one")
-            up = home.start("tessera", "up")
-            swarm.until(lambda: swarm.store.task("one").state == "done", "the task to finish")
-            home.run("tessera", "down")
-            up.wait()
-            set_sandbox(home, f"enabled = false\n{SANDBOXES[sandbox]}")
-
-            screen.enter("tessera open one")
-            screen.until("The answer is seven")
-            opened = [process.environ() for process in home.processes() if process.name().startswith(program)]
-            assert opened
-            assert not any("DUMMY_SECRET" in env for env in opened)
-            screen.leave()
-            screen.enter("echo code $?")
-            screen.until(f"code 0\n{PROMPT}")
-            assert home.worktrees() == []
+        screen.enter("tessera open one")
+        screen.until("The answer is seven")
+        opened = [process.environ() for process in home.processes() if process.name().startswith(program)]
+        assert opened
+        assert not any("DUMMY_SECRET" in env for env in opened)
+        screen.leave()
+        screen.enter("echo code $?")
+        screen.until(f"code 0\n{PROMPT}")
+        assert home.worktrees() == []

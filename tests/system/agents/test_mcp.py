@@ -15,6 +15,8 @@ from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Script, park, split, work
 
+pytestmark = pytest.mark.slow
+
 ONE_SHOT = {
     "claude": ("claude", "--allowedTools", "mcp__tessera", "-p"),
     "codex": ("codex", "exec", "--skip-git-repo-check"),

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.long_runs import long_only
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Say, Script, Steps, say
@@ -18,7 +17,7 @@ from tests.system.agents.wire import Request
 PLAN = "# Greetings\n\n- [ ] Add the module id=a alone=path:src\n- [ ] Document it id=b after=a\n"
 
 
-@long_only
+@pytest.mark.slow
 @pytest.mark.parametrize("is_sandboxed", [False, True])
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_a_program_reads_and_corrects_its_plan(

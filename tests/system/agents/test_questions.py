@@ -16,6 +16,8 @@ from tests.system.agents.scripts import Call, Say, Script, Steps
 from tests.system.agents.waiting import until
 from tests.system.agents.wire import Request
 
+pytestmark = pytest.mark.slow
+
 RULES = ("execute python3 -m pytest *", "execute git add *", "execute git commit *")
 ORDINARY = (
     "ls -la && git status --short",

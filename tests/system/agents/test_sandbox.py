@@ -11,7 +11,7 @@ import pytest
 
 import tessera
 from tessera.swarm.blockers import NEEDS_ANSWER
-from tests.support.long_runs import LONG, long_only
+from tests.support.long_runs import LONG
 from tests.system.agents import ordinary_user, project_settings, test_models
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
@@ -148,7 +148,7 @@ def test_tasks_land_without_questions(own_home: Home, user: str, backend: str, n
             assert program == "claude" or "ANTHROPIC_API_KEY" not in probe
 
 
-@long_only
+@pytest.mark.slow
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_resume(own_home: Home, program: str) -> None:
     """A new worker continues the conversation of a parked task, with the user's subscription login."""
@@ -194,7 +194,7 @@ def test_resume(own_home: Home, program: str) -> None:
     assert len(list(home.path.glob(f".local/state/tessera/repositories/*/conversations/*/{program}"))) == 1
 
 
-@long_only
+@pytest.mark.slow
 def test_opencode_asks_without_a_sandbox(own_home: Home) -> None:
     """The user's own rules still apply, and an edit in the worktree needs no approval."""
     home = own_home

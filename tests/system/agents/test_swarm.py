@@ -11,6 +11,7 @@ from pathlib import Path
 from subprocess import TimeoutExpired
 
 import psutil
+import pytest
 
 import tessera
 from tests.system.agents import project_settings
@@ -19,6 +20,8 @@ from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Script, Steps
 from tests.system.agents.waiting import until
 from tests.system.agents.wire import Request
+
+pytestmark = pytest.mark.slow
 
 TASKS = """\
 # For tonight

@@ -15,6 +15,8 @@ from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps, say
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def own_home() -> Iterator[Home]:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.system.agents.wake_scenes import Scenes
+
+pytestmark = pytest.mark.slow
 
 
 class TestCodex(Scenes):

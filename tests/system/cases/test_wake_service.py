@@ -21,6 +21,8 @@ from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.test_patience import WrappedTerminal
 from tests.wake.test_tmux import attach
 
+pytestmark = pytest.mark.slow
+
 TMUX_POINTS = ["wake.tmux.pasted", "wake.tmux.entered"]
 
 

@@ -15,6 +15,8 @@ from tessera.wake.message_text import sanitise
 from tests.wake.conftest import HERE, Daemon, Log, Tmux, WakeHarness, until
 from tests.wake.test_tmux import attach, body_of, until_deferred
 
+pytestmark = pytest.mark.slow
+
 
 def test_w01_dialog_gets_no_key(daemon: Daemon, tmux: Tmux) -> None:
     """W01: while a dialog is open, nothing is typed and no attempt is counted. The wake arrives

@@ -9,9 +9,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tessera.core.settings import Settings
 from tests.system.chaos.cluster import SETTINGS, Cluster
 from tests.system.chaos.nodes import free_port
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
 GUIDE = ROOT / "docs" / "guides" / "postgres.md"

@@ -16,6 +16,8 @@ from tests.system.chaos.checks import assert_consistent
 from tests.system.chaos.cluster import cluster
 from tests.system.chaos.deployment import running_deployment
 
+pytestmark = pytest.mark.slow
+
 LONG = os.environ.get("TESSERA_LONG") == "1"
 SEEDS = [int(os.environ.get("TESSERA_CHAOS_SEED", 7))]
 

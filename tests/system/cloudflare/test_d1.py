@@ -30,6 +30,8 @@ from tessera.storage.sqlite.migrate import migrations
 from tests.system.cloudflare.databases import SECRET, Databases
 from tests.system.cloudflare.flaky_proxy import FlakyProxy
 
+pytestmark = pytest.mark.slow
+
 TASKS, WORKERS = 400, 8
 TEXT_BYTES_MAX, PARAMETERS_MAX = 100_000, 100  # D1's limits for one statement
 STATEMENTS_PER_BATCH = 50

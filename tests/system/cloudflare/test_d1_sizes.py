@@ -21,6 +21,8 @@ from tessera.testing import World
 from tests.system.cloudflare.databases import Databases
 from tests.system.cloudflare.production import Production, is_write, production
 
+pytestmark = pytest.mark.slow
+
 LARGE = "x" * 900_000
 MANY_LARGE = 18  # together they exceed one request
 

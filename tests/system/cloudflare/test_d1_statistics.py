@@ -8,6 +8,8 @@ from tessera.statistics import rollup
 from tests.statistics.test_recount import check_moving_claimed_tasks, check_workload
 from tests.system.cloudflare.databases import SECRET, Databases
 
+pytestmark = pytest.mark.slow
+
 
 def test_statistics_agree_with_a_recount(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two connections count concurrently, and retention waits for them."""

@@ -14,6 +14,8 @@ from tests.support.harness import StoreHarness
 from tests.system.cloudflare.databases import SECRET, Databases
 from tests.workflows.test_workflows import read, workflow
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_workflow_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
     """D1 returns a workflow's members and their history."""

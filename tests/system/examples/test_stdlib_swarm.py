@@ -16,6 +16,8 @@ import pytest
 
 import tessera
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 TIMEOUT_SECONDS = 240  # generous, for busy machines
 

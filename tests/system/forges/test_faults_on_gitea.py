@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.long_runs import cases
 from tests.system.forges import faults
 from tests.system.forges.scenario import MakeScenario
+
+pytestmark = pytest.mark.slow
 
 
 @cases("seed", *range(10))

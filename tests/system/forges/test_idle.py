@@ -8,6 +8,8 @@ from collections.abc import Callable
 from contextlib import closing
 from unittest import mock
 
+import pytest
+
 import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
@@ -24,6 +26,8 @@ from tests.forges.github.server import HOURLY_LIMIT
 from tests.forges.github.team import GitHubTeam
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Reporter
+
+pytestmark = pytest.mark.slow
 
 PULL_REQUESTS = 20
 QUEUE, LANDINGS = "fixes", "fixes.landing"

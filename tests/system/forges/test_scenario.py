@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from tests.support.long_runs import cases, long_only
+from tests.support.long_runs import cases
 from tests.system.forges import work
 from tests.system.forges.scenario import ROUNDS, MakeScenario
 
@@ -22,7 +22,7 @@ def test_claude_writes_and_codex_reviews(make_scenario: MakeScenario, kind: str)
     assert "echo helo" in str(fix.document)
 
 
-@long_only
+@pytest.mark.slow
 @pytest.mark.parametrize("merge", [True, False], ids=["tessera_merges", "people_merge"])
 @pytest.mark.parametrize("kind", ["gitea", "github"])
 def test_undisturbed(make_scenario: MakeScenario, kind: str, merge: bool) -> None:

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.system.model.engines import D1
 from tests.system.model.search import explore
+
+pytestmark = pytest.mark.slow
 
 
 def test_d1_agrees_with_the_model() -> None:

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tessera.service.pages.templates_rendering import path_of
 from tests.service.pages.every_page import check_lifetime, read_all, signed_in, unrendered
 from tests.system.released import conftest as released_fixtures
+
+pytestmark = pytest.mark.slow
 
 released = released_fixtures.released
 STORES = ("tessera.db", "rules.db", "workflows.db", "project/tessera.db")

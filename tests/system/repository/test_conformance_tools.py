@@ -13,6 +13,8 @@ import pytest
 
 from conformance import lock, stub
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 NO_FUZZER = "-p no:schemathesis"  # the suite does not use this plugin, which is slow to import
 

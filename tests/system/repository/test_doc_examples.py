@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.long_runs import LONG, long_only
+from tests.support.long_runs import LONG
 
 ROOT = Path(__file__).parents[3]
 BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
@@ -152,7 +152,7 @@ def test_pages_can_be_pasted(
         assert [phrase for phrase in phrases if phrase not in stdout] == [], stdout
 
 
-@long_only
+@pytest.mark.slow
 def test_pages_can_be_pasted_one_after_another(tmp_path: Path) -> None:
     """The pages can be followed one after another in the same directory and shell."""
     guides = [ROOT / "docs" / "guides" / f"{name}.md" for name in ("service", "client", "workers", "backup")]

@@ -15,6 +15,8 @@ import pytest
 
 import tessera
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[3]
 PATIENCE_SECONDS = 120
 EVERYTHING = {

@@ -14,6 +14,8 @@ from tests.system.sizes import bulk_cases, data_cases, task_cases  # noqa: F401 
 from tests.system.sizes.queue_fixture import QueueFixture
 from tests.system.sizes.table import CASES, ENGINES, Case
 
+pytestmark = pytest.mark.slow
+
 # These leave hundreds of queues behind, which every later reap has to visit.
 LAST = (task_cases.claim_from_many_queues, bulk_cases.many_queues_are_due_together)
 RUNS = [

@@ -1,0 +1,47 @@
+##@ Benchmarks
+
+bench: .venv/dev  ## measure the queue operations in docs/performance.md; the bench-* targets measure the rest
+	$(BIN)/python -m benchmarks.startup
+	$(BIN)/python -m benchmarks.queue
+	$(BIN)/python -m benchmarks.scale
+	$(BIN)/python -m benchmarks.limits
+	$(BIN)/python -m benchmarks.stalls
+	$(BIN)/python -m benchmarks.schedules
+
+bench-service: .venv/dev  ## measure the HTTP service
+	$(REQUIRE) wrk
+	$(BIN)/python -m benchmarks.http
+	$(BIN)/python -m benchmarks.repeated_heads
+	$(BIN)/python -m benchmarks.admission
+	$(BIN)/python -m benchmarks.many_queues
+
+bench-data: .venv/dev  ## measure records, blobs, search, lite claims and large task files
+	$(BIN)/python -m benchmarks.store
+	$(BIN)/python -m benchmarks.blobs
+	$(BIN)/python -m benchmarks.recall
+	$(BIN)/python -m benchmarks.lite
+	$(BIN)/python -m benchmarks.plans
+	$(BIN)/python -m benchmarks.enqueue_files
+
+bench-swarm: .venv/dev tmux agent-programs  ## measure the merge queue, the sandbox, idle agents, wakes and messages
+	$(BIN)/python -m benchmarks.merge_queue
+	$(BIN)/python -m benchmarks.sandbox
+	$(BIN)/python -m benchmarks.idle_swarm
+	$(BIN)/python -m benchmarks.wake
+	$(BIN)/python -m benchmarks.messages .
+
+bench-peers: .venv/bench .venv/peers/installed postgres  ## compare Tessera's worker with five other queues; PEERS="--help" lists the options
+	$(REQUIRE) redis-server
+	$(BIN)/python -m benchmarks.peers $(PEERS)
+
+bench-pages: .venv/dev  ## time every page of the web UI with a million finished tasks
+	$(BIN)/python -m benchmarks.pages
+
+bench-durable: .venv/bench  ## compare durable steps and typed tasks with DBOS, and measure a long conversation
+	$(BIN)/python -m benchmarks.durable
+	$(BIN)/python -m benchmarks.conversation
+
+bench-postgres: .venv/dev postgres  ## compare Tessera with bare SQL on PostgreSQL
+	$(BIN)/python -m benchmarks.postgres
+
+.PHONY: bench bench-service bench-data bench-swarm bench-peers bench-pages bench-durable bench-postgres

@@ -1,0 +1,40 @@
+"""Every test is in a tier, and `make test` includes the tests of the documented guarantees."""
+
+from __future__ import annotations
+
+import ast
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+TESTS = Path(__file__).parents[2]
+
+
+def test_the_tests_of_guarantees_exist_and_are_not_slow() -> None:
+    tables = (TESTS / "README.md").read_text(encoding="utf-8").partition("\n## Guarantees\n")[2]
+    rows = [line for line in tables.splitlines() if line.startswith("| ") and not line.endswith("| Tests |")]
+    assert rows
+    assert [row for row in rows if "::test_" not in row] == []
+    named = set(re.findall(r"`(\S+::\S+)`", tables))
+
+    options = ["--collect-only", "-m", "not slow", "-p", "no:schemathesis"]
+    command = [sys.executable, "-m", "pytest", *options, *sorted(f"tests/{name}" for name in named)]
+    result = subprocess.run(command, cwd=TESTS.parent, capture_output=True, text=True, check=False)
+
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert set(re.findall(r"^tests/([\w/.]+::\w+)", result.stdout, re.MULTILINE)) == named
+
+
+def test_no_test_is_defined_conditionally() -> None:
+    """Such a test can be missing from both tiers without being reported. Mark it as slow instead."""
+    conditional = [
+        f"{path.relative_to(TESTS)}::{node.name}"
+        for path in TESTS.rglob("test_*.py")
+        for statement in ast.parse(path.read_bytes()).body
+        if isinstance(statement, ast.If | ast.Try)
+        for node in ast.walk(statement)
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name.startswith("test_")
+    ]
+
+    assert conditional == []
