@@ -1,4 +1,4 @@
-"""The table of all operations: their request and response models, permissions and HTTP routes.
+"""The table of all operations: their request and response models, permissions, HTTP routes and idempotency.
 
 This table drives the library, the HTTP client and routes, the OpenAPI document, the MCP tools and the
 reference pages. CLI commands are written by hand; the table only names each operation's command for the
@@ -51,6 +51,8 @@ class Row(Struct, frozen=True, dict=True):
     tool: Tool = None  # the MCP tool set that includes the operation
     many: Verb | str | None = None  # a variant that handles many callers' requests together
     is_query: bool = False  # read-only, but a POST, because the request may be too long for a URL
+    idempotent: bool = False  # a write that clients may resend when its response is lost
+    idempotent_with: str = ""  # the field that makes a write idempotent; "list.field" if every item needs it
 
     @cached_property
     def name(self) -> str:
@@ -112,15 +114,15 @@ _OBJECT = "/v1/buckets/{bucket}/objects/{key}"
 _ROWS: tuple[Row, ...] = (
     Row(
         "queue.define_queue.define_queue", "DefineQueue", "QueueConfig", "/v1/queues/define", "admin",
-        "queues define",
+        "queues define", idempotent=True,
     ),
     Row(
         "queue.define_queue.pause_queue", "QueueRef", "QueueConfig", "/v1/queues/pause", "admin",
-        "queues pause",
+        "queues pause", idempotent=True,
     ),
     Row(
         "queue.define_queue.resume_queue", "QueueRef", "QueueConfig", "/v1/queues/resume", "admin",
-        "queues resume",
+        "queues resume", idempotent=True,
     ),
     Row(
         "queue.queries.queues", "ListNames", "Queues", "/v1/queues", "any key", "queues list", method="GET",
@@ -154,11 +156,11 @@ _ROWS: tuple[Row, ...] = (
     Row(
         "queue.enqueue.enqueue", "TaskSpec", "Enqueued", "/v1/tasks",
         "key for the queue, the kind and each dependency's queue, holding the effect class (admin for "
-        "write-repo and public)", "enqueue", status=201, tool="wide",
+        "write-repo and public)", "enqueue", status=201, tool="wide", idempotent_with="task_id",
     ),
     Row(
         "queue.enqueue.enqueue_batch", "TaskBatch", "EnqueuedBatch", "/v1/tasks/batch",
-        "the permissions to enqueue each task", "enqueue-batch", status=201,
+        "the permissions to enqueue each task", "enqueue-batch", status=201, idempotent_with="tasks.task_id",
     ),
     Row(
         "schedules.claim.claim", "Claim", "Lease", "/v1/tasks/claim",
@@ -172,11 +174,11 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "queue.heartbeat.heartbeat", "Heartbeat", "Lease", "/v1/tasks/heartbeat", _HOLDER, "heartbeat",
-        urgent=True, tool="core",
+        urgent=True, tool="core", idempotent=True,
     ),
     Row(
         "queue.heartbeat.heartbeat_batch", "HeartbeatBatch", "Extended", "/v1/leases/heartbeat-batch",
-        _HOLDER, "heartbeat-batch", urgent=True,
+        _HOLDER, "heartbeat-batch", urgent=True, idempotent=True,
     ),
     Row(
         "queue.read_lease.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}", _HOLDER,
@@ -185,15 +187,17 @@ _ROWS: tuple[Row, ...] = (
     Row(
         "queue.submit.submit", "Submit", "Receipt", "/v1/tasks/submit", _HOLDER, "submit",
         header=_IDEMPOTENCY, needs_header=True, tool="core", many="queue.submit.submits",
+        idempotent_with=_IDEMPOTENCY,
     ),
     Row(
         "queue.submit.submit_batch", "SubmitBatch", "Submitted", "/v1/tasks/submit-batch", _HOLDER,
-        "submit-batch",
+        "submit-batch", idempotent_with="submits.idempotency_key",
     ),
     Row(
         "schedules.claim.submit_and_claim", "SubmitAndClaim", "SubmittedAndClaimed",
         "/v1/leases/submit-and-claim", "the key that claimed; for new leases, the permissions of `claim`",
         "submit-batch --claim", header=_IDEMPOTENCY, many="schedules.claim.submits_and_claims",
+        idempotent_with="submits.idempotency_key",
     ),
     Row(
         "queue.split.split", "Split", "Children", "/v1/tasks/split",
@@ -210,7 +214,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "waits.update_waits.update_waits", "UpdateWaits", "Waits", "/v1/leases/waits",
-        "the key that claimed, holding each child's effect class", "work",
+        "the key that claimed, holding each child's effect class", "work", idempotent=True,
     ),
     Row(
         "steps.group_results.group_results", "ListGroupResults", "GroupResults", "/v1/group-results",
@@ -230,7 +234,10 @@ _ROWS: tuple[Row, ...] = (
         "queue.cancel.cancel", "Cancel", "TaskView", "/v1/tasks/cancel",
         "key for the queue and the effect class", "cancel", tool="wide",
     ),
-    Row("lineage.requeue.requeue", "Requeue", "Successor", "/v1/tasks/requeue", "admin", "requeue"),
+    Row(
+        "lineage.requeue.requeue", "Requeue", "Successor", "/v1/tasks/requeue", "admin", "requeue",
+        idempotent=True,
+    ),
     Row("triage.search.find_tasks", "FindTasks", "FoundTasks", "/v1/task-search", _ANY, "tasks find", "GET"),
     Row(
         "triage.search.count_tasks", "CountTasks", "TaskCount", "/v1/task-search/count", _ANY,
@@ -303,17 +310,20 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "transcripts.operations.append_transcript", "AppendTranscript", "TranscriptAppended",
-        "/v1/transcripts", _HOLDER, "work",
+        "/v1/transcripts", _HOLDER, "work", idempotent=True,
     ),
     Row(
         "transcripts.operations.transcript", "ReadTranscript", "Transcript",
         "/v1/tasks/{task_id}/transcript", _QUEUE, "logs", "GET",
     ),
-    Row("steps.operations.record_steps", "RecordSteps", "StepsRecorded", "/v1/steps", _HOLDER, "work"),
+    Row(
+        "steps.operations.record_steps", "RecordSteps", "StepsRecorded", "/v1/steps", _HOLDER, "work",
+        idempotent=True,
+    ),
     Row("steps.operations.steps", "ReadSteps", "Steps", "/v1/tasks/{task_id}/steps", _QUEUE, "steps", "GET"),
     Row(
         "steps.blobs.put_step_blob", "PutStepBlob", "Blob", "/v1/tasks/{task_id}/steps/blobs", _HOLDER,
-        "work", status=201, body="bytes",
+        "work", status=201, body="bytes", idempotent=True,
     ),
     Row(
         "steps.blobs.step_blob", "ReadStepBlob", "Content", "/v1/tasks/{task_id}/steps/blobs/{sha256}",
@@ -321,10 +331,11 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "queue.model_jobs.register_job", "RegisterJob", "Job", "/v1/jobs", _HOLDER, "jobs register",
-        status=201,
+        status=201, idempotent=True,
     ),
     Row(
         "queue.model_jobs.update_job", "UpdateJob", "Job", "/v1/jobs/{job_id}", _HOLDER, "jobs update",
+        idempotent=True,
     ),
     Row(
         "queue.model_jobs.jobs", "ListJobs", "Jobs", "/v1/jobs", _ANY, "jobs list",
@@ -332,7 +343,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "schedules.schedules.define_schedule", "DefineSchedule", "Schedule", "/v1/schedules/define", "admin",
-        "schedules define", tool="wide",
+        "schedules define", tool="wide", idempotent=True,
     ),
     Row(
         "schedules.schedules.schedules", "ListNames", "Schedules", "/v1/schedules", _ANY, "schedules list",
@@ -370,7 +381,7 @@ _ROWS: tuple[Row, ...] = (
     Row(
         "upkeep.import_entries.import_entries", "ImportEntries", "Imported", "/v1/import", "admin", "import",
     ),
-    Row("upkeep.reap.reap", "Nothing", "Reaped", "/v1/admin/reap", "admin", "reap"),
+    Row("upkeep.reap.reap", "Nothing", "Reaped", "/v1/admin/reap", "admin", "reap", idempotent=True),
     Row(
         "queue.queries.task", "AskTask", "TaskView", "/v1/tasks/{task_id}", _QUEUE, "tasks show", "GET",
         tool="wide",
@@ -426,6 +437,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "files.put.put_blob", "PutBlob", "Blob", "/v1/blobs", _STORE, "blobs put", status=201, body="bytes",
+        idempotent=True,
     ),
     Row(
         "files.blobs.get_blob", "GetBlob", "Content", "/v1/blobs/{sha256}", _STORE, "blobs get", "GET",
@@ -437,7 +449,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "files.objects.define_bucket", "BucketConfig", "BucketInfo", "/v1/buckets/define", _STORE,
-        "buckets define",
+        "buckets define", idempotent=True,
     ),
     Row("files.objects.buckets", "ListNames", "Buckets", "/v1/buckets", _STORE, "buckets list", "GET"),
     Row(
@@ -483,32 +495,36 @@ _ROWS: tuple[Row, ...] = (
     Row("access.keys.keys", "ListNames", "Keys", "/v1/admin/keys", "admin", "keys list", "GET"),
     Row(
         "access.keys.revoke_key", "KeyRef", "KeyGrant", "/v1/admin/keys/{key_id}/revoke", "admin",
-        "keys revoke",
+        "keys revoke", idempotent=True,
     ),
     Row(
         "lite.claim_next.claim_next", "ClaimNext", "Claimed", "/v1/queues/{queue_id}/claim-next", _AGENT,
-        "lite claim-next", takes_steps=True,
+        "lite claim-next", takes_steps=True, idempotent=True,
     ),
     Row(
         "lite.claim_next.claim_task", "ClaimTask", "Claimed", "/v1/tasks/{task_id}/claim", _AGENT,
-        "lite claim", takes_steps=True,
+        "lite claim", takes_steps=True, idempotent=True,
     ),
     Row(
         "lite.define_workspace.define_workspace", "DefineWorkspace", "Workspace", f"{_LITE}/workspaces",
-        "admin", "lite workspace define",
+        "admin", "lite workspace define", idempotent=True,
     ),
     Row(
         "lite.define_workspace.define_role", "DefineRole", "Role", f"{_LITE}/roles", "admin",
-        "lite role define", takes_steps=True,
+        "lite role define", takes_steps=True, idempotent=True,
     ),
-    Row("lite.define_workspace.assign_queue", "AssignQueue", "WorkspaceQueue", f"{_LITE}/queues", "admin",
-        "lite queue assign"),
+    Row(
+        "lite.define_workspace.assign_queue", "AssignQueue", "WorkspaceQueue", f"{_LITE}/queues", "admin",
+        "lite queue assign", idempotent=True,
+    ),
     Row(
         "lite.define_workspace.define_agent", "DefineAgent", "Agent", f"{_LITE}/agents", "admin",
-        "lite agent define",
+        "lite agent define", idempotent=True,
     ),
-    Row("lite.define_task.define_lite_task", "LiteTaskSpec", "Enqueued", f"{_LITE}/tasks", "admin",
-        "lite task define", status=201),
+    Row(
+        "lite.define_task.define_lite_task", "LiteTaskSpec", "Enqueued", f"{_LITE}/tasks", "admin",
+        "lite task define", status=201, idempotent_with="task_id",
+    ),
     Row("lite.queries.workspaces", "ListNames", "Workspaces", f"{_LITE}/workspaces",
         "any key; results are limited to its workspace", "lite workspace list", "GET"),
     Row("lite.queries.workspace", "WorkspaceRef", "WorkspaceView", f"{_LITE}/workspaces/{{workspace_id}}",
@@ -520,7 +536,7 @@ _ROWS: tuple[Row, ...] = (
         "the owner, on the store's machine", "lite secret", "GET"),
     Row(
         "lite.recover_claims.recover_claims", "Nothing", "Recovered", f"{_LITE}/recover", "admin",
-        "lite recover", takes_steps=True,
+        "lite recover", takes_steps=True, idempotent=True,
     ),
     Row(
         "access.keys.issue_approval", "ApprovalBody", "Approval", None,

@@ -11,9 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.inspect import type_info
 
 import tessera
-from tessera.client.retries import IDEMPOTENT, RetryPolicy
+from tessera.client.retries import RetryPolicy
 from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, StaleLease, TesseraError, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.library import Tessera
@@ -224,9 +225,14 @@ def test_backoff_is_capped_and_retries_are_limited() -> None:
     assert [retry_policy.pause(error, False, 1, lambda low, _: low) for error in rate_limits] == [3.05, None]
 
 
-def test_idempotent_operations_exist() -> None:
-    """The list of idempotent operations names only existing write operations."""
-    assert all(not SURFACE[name].reads for name in IDEMPOTENT)
+def test_idempotency_fields_exist() -> None:
+    """A row's `idempotent_with` names a field of the request, or of the items of one of its lists."""
+    for row in SURFACE.values():
+        kind = type_info(row.ask) if row.idempotent_with else None
+        for name in filter(None, row.idempotent_with.split(".")):
+            fields = {field.name: field.type for field in getattr(kind, "item_type", kind).fields}
+            assert name in fields, row.name
+            kind = fields[name]
 
 
 def test_client_survives_a_service_restart(tmp_path: Path) -> None:

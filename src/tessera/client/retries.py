@@ -12,19 +12,6 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.surface import Row
 
-# Idempotent operations. Queries, claims and submits with an idempotency key, and enqueues with a task id are
-# also idempotent. Any other request is retried only if the first attempt certainly had no effect.
-IDEMPOTENT: Final = frozenset(
-    {
-        "define_queue", "pause_queue", "resume_queue", "heartbeat", "reap", "requeue", "register_job",
-        "update_job", "revoke_key", "define_schedule", "put_blob", "define_bucket", "define_workspace",
-        "define_role",
-        "assign_queue", "define_agent", "claim_next", "claim_task", "recover_claims", "append_transcript",
-        "heartbeat_batch", "record_steps", "put_step_blob", "update_waits",
-    }
-)  # fmt: skip
-
-
 RETRIES: Final = 6
 
 
@@ -55,15 +42,10 @@ class RetryPolicy(Struct, frozen=True):
 
 def repeatable(row: Row, fields: Mapping[str, Raw]) -> bool:
     """Return True if sending the request twice has the same effect as sending it once."""
-    if row.reads or row.waits or row.name in IDEMPOTENT:
+    if row.reads or row.waits or row.idempotent:
         return True
-    if row.name in ("enqueue", "define_lite_task"):
-        return "task_id" in fields
-    if row.name == "enqueue_batch":
-        return _each_has(fields, "tasks", "task_id")
-    if row.name in ("submit_batch", "submit_and_claim"):
-        return _each_has(fields, "submits", "idempotency_key")
-    return row.header == "idempotency_key" and row.header in fields
+    items, _, name = row.idempotent_with.rpartition(".")
+    return _each_has(fields, items, name) if items else bool(name) and name in fields
 
 
 def _each_has(fields: Mapping[str, Raw], items: str, name: str) -> bool:
