@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import count
@@ -13,6 +14,7 @@ from tessera.core.runtime import real_runtime
 from tessera.surface import SURFACE, Row
 from tests.alerts.rules import poll_once
 from tests.service.running import Reply, RunningService
+from tests.support.example_requests import REQUESTS
 
 ROWS = {name: row for name, row in SURFACE.items() if row.path is not None}
 _numbers = count(1)
@@ -77,10 +79,6 @@ class OperationData:
         with tessera.open(str(self.service.store)) as store:
             return poll_once(store, real_runtime())[-1].alert_id
 
-    def schedule(self) -> dict[str, Any]:
-        """Return the definition of a schedule."""
-        return {"task": {"queue": self.queue, "kind": "k", "brief": {}}, "cron": "0 3 * * *"}
-
     def shared(self) -> str:
         """Define a shared limit and return its name."""
         name = f"provider:{next(_numbers)}"
@@ -90,7 +88,8 @@ class OperationData:
     def scheduled(self) -> str:
         """Create a schedule and return its name."""
         name = f"schedule-{next(_numbers)}"
-        assert self.service.post("/v1/schedules/define", {"name": name, **self.schedule()}).status == 200
+        body = _bind(self, REQUESTS["define_schedule"]) | {"name": name}
+        assert self.service.post("/v1/schedules/define", body).status == 200
         return name
 
     def job(self) -> str:
@@ -118,7 +117,7 @@ class OperationData:
         """Store a blob for a leased task's steps, and return the path parameters that identify it."""
         task = self.leased()
         reply = self.service.post(f"/v1/tasks/{task}/steps/blobs?fencing_token=1", b"1", key=self.worker_key)
-        return {"{task_id}": task, "{sha256}": reply.json["sha256"]}
+        return {"task_id": task, "sha256": reply.json["sha256"]}
 
     def object(self) -> str:
         """Store an object in the bucket `nouns` and return its key."""
@@ -162,144 +161,77 @@ class OperationData:
         return str(self.service.post("/v1/admin/keys", {}).json["grant"]["key_id"])
 
 
-CLAIM = {"agent_id": "agt_a", "idempotency_key": "once"}
-
-
-def _lease(data: OperationData, **extra: Any) -> dict[str, Any]:
-    return {"task_id": data.leased(), "fencing_token": 1, **extra}
-
-
-def _submit(data: OperationData) -> dict[str, Any]:
-    return {**_lease(data), "output": {"a": 1}}
-
-
-# The body fields and path parameters with which each operation succeeds.
-REQUEST_FIELDS: dict[str, Callable[[OperationData], dict[str, Any]]] = {
-    "define_queue": lambda data: {"name": data.queue},
-    "pause_queue": lambda data: {"name": data.queue},
-    "resume_queue": lambda data: {"name": data.queue},
-    "define_limit": lambda data: {"queue": data.queue, "at_once": 9},
-    "define_shared_limit": lambda data: {"resource": "provider:x", "at_once": 9},
+# The fields of the example requests that refer to state other than a queue, a workspace or a new task.
+_STATE: dict[str, Callable[[OperationData], dict[str, Any]]] = {
     "remove_shared_limit": lambda data: {"resource": data.shared()},
-    "shared_limits": lambda data: {},
-    "limits": lambda data: {"queue": data.queue},
-    "pause_starts": lambda data: {"queue": data.queue, "seconds": 0.1, "resource": "account:a"},
-    "enqueue": lambda data: {"queue": data.queue, "kind": "k", "brief": {}},
-    "enqueue_batch": lambda data: {"tasks": [{"queue": data.queue, "kind": "k", "brief": {}}]},
-    "claim": lambda data: {"queue": data.queue, "worker": "w", "_": data.ready()},
-    "claim_batch": lambda data: {
-        "queue": data.queue,
-        "worker": "w",
-        "limit": 2,
-        "_": data.ready(),
-    },
-    "heartbeat": _lease,
-    "heartbeat_batch": lambda data: {"heartbeats": [_lease(data)]},
-    "backlog": lambda data: {"{name}": data.queue},
-    "read_lease": lambda data: {"{task_id}": data.leased(), "{part}": "brief", "fencing_token": 1},
-    "submit": _submit,
-    "submit_batch": lambda data: {"submits": [{**_submit(data), "idempotency_key": data.queue}]},
-    "submit_and_claim": lambda data: {
-        "submits": [{**_submit(data), "idempotency_key": data.queue}],
-        "queue": data.queue,
-        "worker": "w",
-    },
-    "fan_out": lambda data: _lease(data, children=[{"brief": {}}]),
-    "child_results": lambda data: {"{task_id}": data.ready()},
-    "update_waits": lambda data: _lease(data, groups=["g"]),
-    "group_results": lambda data: {"task_id": data.ready(), "groups": ["g"]},
-    "split": lambda data: _lease(data, children=[{"brief": {}}]),
-    "park": lambda data: _lease(data, reason="why"),
-    "resume": lambda data: {"task_id": data.parked(), "input": {}},
-    "release": _lease,
-    "cancel": lambda data: {"task_id": data.ready(), "reason": "why"},
+    "claim": lambda data: {"_": data.ready()},
+    "claim_batch": lambda data: {"_": data.ready()},
+    "resume": lambda data: {"task_id": data.parked()},
     "requeue": lambda data: {"task_id": data.dead()},
-    "define_schedule": lambda data: {"name": data.queue, **data.schedule()},
+    "results": lambda data: {"task_id": data.dead()},
+    "requeue_tasks": lambda data: {"task_ids": [data.dead()]},
+    "dismiss_tasks": lambda data: {"task_ids": [data.dead()]},
+    "removed_task": lambda data: {"task_id": data.removed()},
+    "define_queue": lambda data: {"name": data.queue},
+    "define_schedule": lambda data: {"name": data.queue},
     "run_schedule": lambda data: {"name": data.scheduled()},
     "remove_schedule": lambda data: {"name": data.scheduled()},
-    "handover": lambda data: {"{task_id}": data.ready()},
-    "note": lambda data: {"task_id": data.ready(), "text": "It is b.py."},
-    "notes": lambda data: {"task_id": data.ready()},
-    "append_transcript": lambda data: _lease(
-        data, first_number=1, entries=[{"kind": "message", "text": "Done."}]
-    ),
-    "transcript": lambda data: {"{task_id}": data.ready()},
-    "record_steps": lambda data: _lease(data, steps=[{"key": "a", "name": "a"}]),
-    "steps": lambda data: {"{task_id}": data.ready()},
-    "put_step_blob": lambda data: {"{task_id}": data.leased(), "fencing_token": 1, "bytes": b"1"},
     "step_blob": lambda data: data.step_blob(),
-    "ask": lambda data: _lease(data, question="Which one?"),
-    "answer": lambda data: {"{question_id}": data.question(), "answer": 1},
-    "question": lambda data: {"{question_id}": data.question()},
-    "set_instructions": lambda data: {"queue": data.queue, "text": "Read first."},
-    "instructions": lambda data: {"queue": data.queue},
-    "requeue_tasks": lambda data: {"task_ids": [data.dead()]},
-    "cancel_tasks": lambda data: {"task_ids": [data.ready()], "reason": "why"},
-    "dismiss_tasks": lambda data: {"task_ids": [data.dead()]},
-    "edit_tasks": lambda data: {"task_ids": [data.ready()], "priority": 5},
-    "import_entries": lambda data: {"entries": []},
-    "change": lambda data: {"{change_id}": "c_0063f8c1a2b3c4d0a1b2c3d"},
-    "register_job": lambda data: _lease(data, job_id=f"job-{next(_numbers)}", model="m"),
-    "update_job": lambda data: {"{job_id}": data.job(), "status": "completed"},
-    "dismiss_alert": lambda data: {"{alert_id}": data.alert()},
-    "task": lambda data: {"{task_id}": data.ready()},
-    "results": lambda data: {"{task_id}": data.dead()},
-    "revoke_key": lambda data: {"{key_id}": data.key_id()},
-    "issue_key": lambda data: {"name": "another"},
-    "set_retention": lambda data: {"what": "tasks", "name": data.queue, "days": 30},
-    "expired": lambda data: {"what": "tasks", "name": data.queue, "days": 30},
-    "removed_task": lambda data: {"{task_id}": data.removed()},
-    "put_record": lambda data: {"{store}": "notes", "{key}": data.queue, "value": 1},
-    "put_records": lambda data: {"writes": [{"store": "notes", "key": data.queue, "value": 1}]},
-    "get_record": lambda data: {"{store}": "notes", "{key}": data.record()},
-    "record_history": lambda data: {"{store}": "notes", "{key}": data.record()},
-    "list_records": lambda data: {"{store}": "notes"},
-    "publish_feed": lambda data: {"{feed}": "news", "payload": {}},
-    "poll_feed": lambda data: {"{feed}": "news"},
-    "put_blob": lambda data: {"bytes": data.queue.encode()},
-    "get_blob": lambda data: {"{sha256}": data.blob()},
-    "blob_meta": lambda data: {"{sha256}": data.blob()},
-    "define_bucket": lambda data: {"name": data.queue},
-    "put_object": lambda data: {"{bucket}": "nouns", "{key}": data.queue, "bytes": b"x"},
-    "get_object": lambda data: {"{bucket}": "nouns", "{key}": data.object()},
-    "object_meta": lambda data: {"{bucket}": "nouns", "{key}": data.object()},
-    "object_history": lambda data: {"{bucket}": "nouns", "{key}": data.object()},
-    "list_objects": lambda data: {"{bucket}": "nouns"},
-    "define_workspace": lambda data: {"workspace_id": data.workspace(), "name": "another"},
-    "define_role": lambda data: {
-        "workspace_id": data.workspace(),
-        "role_id": "role_r",
-        "name": "R",
-    },
-    "assign_queue": lambda data: {"workspace_id": data.workspace(), "queue_id": data.queue},
-    "define_agent": lambda data: {"workspace_id": data.workspace(), "agent_id": "agt_a"},
+    "answer": lambda data: {"question_id": data.question()},
+    "question": lambda data: {"question_id": data.question()},
+    "register_job": lambda data: {"job_id": f"job-{next(_numbers)}"},
+    "update_job": lambda data: {"job_id": data.job()},
+    "dismiss_alert": lambda data: {"alert_id": data.alert()},
+    "revoke_key": lambda data: {"key_id": data.key_id()},
+    "get_record": lambda data: {"key": data.record()},
+    "record_history": lambda data: {"key": data.record()},
+    "get_blob": lambda data: {"sha256": data.blob()},
+    "blob_meta": lambda data: {"sha256": data.blob()},
+    "get_object": lambda data: {"key": data.object()},
+    "object_meta": lambda data: {"key": data.object()},
+    "object_history": lambda data: {"key": data.object()},
+    "noun": lambda data: {"place": "notes", "key": data.record()},
+    "read_noun": lambda data: {"key": data.object()},
     "define_lite_task": lambda data: data.lite_task(),
-    "workspace": lambda data: {"{workspace_id}": data.workspace()},
-    "topic_messages": lambda data: {"{role_id}": data.lite_role()},
-    "claim_next": lambda data: {"{queue_id}": data.queue, "_": data.lite_ready(), **CLAIM},
-    "claim_task": lambda data: {"{task_id}": data.lite_ready(), **CLAIM},
-    "search_nouns": lambda data: {"query": "notes"},
-    "noun": lambda data: {"{place}": "notes", "{key}": data.record()},
-    "read_noun": lambda data: {"{place}": "nouns", "{key}": data.object()},
-    "match_reflex": lambda data: {"query": "notes"},
+    "topic_messages": lambda data: {"role_id": data.lite_role()},
+    "claim_next": lambda data: {"_": data.lite_ready()},
+    "claim_task": lambda data: {"task_id": data.lite_ready()},
 }
+
+
+def _bind(data: OperationData, example: Any, *, is_leased: bool = False) -> Any:
+    """Replace the placeholders in an example request, and create the tasks and workspace that it names."""
+    match example:
+        case dict():
+            is_leased = "fencing_token" in example
+            return {name: _bind(data, value, is_leased=is_leased) for name, value in example.items()}
+        case list():
+            return [_bind(data, item) for item in example]
+        case "q":
+            return data.queue
+        case "t":
+            return data.leased() if is_leased else data.ready()
+        case "ws_a":
+            return data.workspace()
+        case "i":
+            return f"key-{next(_numbers)}"
+    return example
 
 
 def path_and_fields(data: OperationData, row: Row) -> tuple[str, dict[str, Any]]:
     """Return an operation's path with parameters filled in, and the remaining fields."""
-    fields = REQUEST_FIELDS.get(row.name, lambda data: {})(data)
+    state = _STATE[row.name](data) if row.name in _STATE else {}
+    fields = _bind(data, {name: value for name, value in REQUESTS[row.name].items() if name not in state})
+    fields |= state
     fields.pop("_", None)
-    path = row.path or ""
-    for name in [name for name in fields if name.startswith("{")]:
-        path = path.replace(name, fields.pop(name))
-    return path, fields
+    return re.sub(r"{(\w+)}", lambda name: fields.pop(name[1]), row.path or ""), fields
 
 
 def call_operation(data: OperationData, row: Row, key: str | None) -> Reply:
     """Call an operation with the given key."""
     path, fields = path_and_fields(data, row)
-    body = None if row.method == "GET" else fields.pop("bytes", fields)
+    body = None if row.method == "GET" else data.queue.encode() if row.body == "bytes" else fields
     query = {**({} if body is fields else fields), **({row.flag: "true"} if row.flag is not None else {})}
     path += f"?{urlencode(query)}" if query else ""
-    headers = {"idempotency-key": f"key-{next(_numbers)}"} if row.name == "submit" else {}
+    headers = {"idempotency-key": fields.pop("idempotency_key")} if row.needs_header else {}
     return data.service.call(row.method, path, body, key=key, headers=headers)

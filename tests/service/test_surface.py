@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.service.operation_data import REQUEST_FIELDS, ROWS, OperationData, call_operation
+from tests.service.operation_data import ROWS, OperationData, call_operation
 from tests.service.running import RunningService
 
 WITHOUT_KEY = {"health"}
@@ -102,11 +102,3 @@ def test_a_key_that_does_not_hold_the_lease_is_denied(service: RunningService, n
     reply = call_operation(data, ROWS[name], service.key(queues=[data.queue]))
 
     assert (reply.status, reply.code) == (403, "scope_denied")
-
-
-def test_the_test_data_covers_every_operation(service: RunningService) -> None:
-    """The test data covers exactly the operations that take fields."""
-    assert set(REQUEST_FIELDS) <= set(ROWS)
-    for name in set(ROWS) - set(REQUEST_FIELDS):
-        required = [field for field in msgspec.structs.fields(ROWS[name].ask) if field.required]
-        assert required == [], name
