@@ -56,12 +56,14 @@ class KeyGrant(Answer, frozen=True):
     created_at: str
     expires_at: str
     revoked_at: str | None
+    """When the API key was revoked."""
 
 
 class IssuedKey(Answer, frozen=True):
     """A newly created API key. This is the only response that contains the key's secret."""
 
     key: str
+    """The secret API key. This is the only time that it is shown."""
     grant: KeyGrant
 
 

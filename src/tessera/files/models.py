@@ -22,6 +22,7 @@ class PutBlob(Model, frozen=True):
     """
 
     for_object: bool = False
+    """The bytes belong to an imported object, and retention may remove them with it."""
 
 
 class BlobRef(Model, frozen=True):
@@ -56,10 +57,12 @@ class Content(Answer, frozen=True):
     first: int
     length: int
     partial: bool
+    """True if a byte range was requested."""
     content_type: str
     pieces: list[bytes]
     bucket: str | None = None
     key: str | None = None
+    """The object's key, or null for a blob."""
     version: int | None = None
     created_at: str | None = None
 

@@ -29,6 +29,7 @@ class AddNote(Model, frozen=True):
     """A note to add to a task or a queue. A note on a queue is delivered to all of the queue's workers."""
 
     text: NoteText
+    """The text of the note, up to 8 KiB."""
     task_id: KnownId | None = None
     queue: Name | None = None
     worker: Worker | None = None  # the author; default: the worker, if the caller holds the task's lease
@@ -70,7 +71,8 @@ class ListQuestions(Model, frozen=True):
 
     task_id: KnownId | None = None
     queue: Name | None = None
-    open: bool = False  # only questions that are waiting for an answer
+    open: bool = False
+    """Return only unanswered questions."""
     limit: Limit = limits.PAGE_DEFAULT
     after: AfterId | None = None
 
@@ -95,6 +97,7 @@ class SetInstructions(Model, frozen=True):
 
     queue: Name
     text: Annotated[str, Meta(max_length=limits.INSTRUCTIONS_BYTES_MAX)]
+    """The instructions, up to 32 KiB. An empty text removes them."""
     kind: Name | None = None
 
 
@@ -129,12 +132,18 @@ class TaskLine(Answer, frozen=True):
     state: str
     wait_reason: str | None
     worker: str | None
+    """The worker that holds the task, or else the last one to submit."""
     since: str
+    """When the task entered its current state."""
     progress: Progress | None
+    """The progress of the current attempt."""
     last_note: str | None
+    """The start of the task's latest note."""
     open_question: str | None
+    """The start of the task's unanswered question."""
     question_id: str | None
     last_error: str | None
+    """The start of the most recent error message."""
     requeued_as: str | None = None
 
 

@@ -108,7 +108,9 @@ class Role(Answer, frozen=True):
     name: str
     topic_id: str
     lease_seconds: int | None
+    """The lease duration for this role, or null to use the queue's."""
     accounts: list[str]
+    """The accounts whose messages are accepted in the topic."""
 
 
 class AssignQueue(Model, frozen=True):
@@ -169,8 +171,11 @@ class LiteTaskSpec(Model, frozen=True):
     queue_id: Name
     title: Annotated[str, Meta(min_length=1, max_length=limits.TITLE_CHARS_MAX)]
     brief: str
+    """The task's instructions, as text."""
     required_role_id: RoleId
+    """The role that an agent needs to claim the task."""
     input: Document = NULL
+    """Data that accompanies the brief, as any JSON."""
     required_capabilities: Capabilities = []
     priority: Priority = 0
     task_id: TaskId | None = None
@@ -214,13 +219,20 @@ class Claimed(Answer, frozen=True, tag_field="status", tag="claimed"):
 
     task_id: str
     claim_id: str
+    """The claim's id in the ordered log."""
     event_id: str
+    """The position of the claim's event in the event log."""
     title: str
+    """The task's title."""
     brief: str
+    """The task's instructions, as text."""
     input: Document
+    """Data that accompanies the brief, as any JSON."""
     fencing_token: int
     lease_expires_at: str
+    """When the lease expires."""
     proof: Proof
+    """The claim's position in the ordered log."""
     children: list[Outcome] = []
     dependencies: list[Outcome] = []
     inputs: list[Input] = []
@@ -285,6 +297,7 @@ class ClaimView(Answer, frozen=True):
     """
 
     claim_id: str
+    """The claim's id in the ordered log."""
     workspace_id: str
     task_id: str
     queue_id: str
@@ -292,12 +305,18 @@ class ClaimView(Answer, frozen=True):
     agent_id: str
     fencing_token: int
     lease_seconds: int
+    """The lease duration in seconds."""
     idempotency_sha256: str
+    """The hash of the claim's idempotency key."""
     state: str
+    """The claim's state: `reserved`, then `claimed`, `missed` or `void`."""
     reserved_at: str
+    """When the claim was started."""
     settled_at: str | None
+    """When the claim was won or lost."""
     topic_id: str
     proof: Proof | None
+    """The claim's position in the ordered log."""
 
 
 class Claims(Answer, frozen=True):
@@ -317,9 +336,13 @@ class Recovered(Answer, frozen=True):
     """
 
     claimed: int
+    """The number of claims that won their lease."""
     missed: int
+    """The number of claims that lost to another claim."""
     void: int
-    verified: int  # pending proofs that were confirmed against the log
+    """The number of claims that failed without losing to another claim."""
+    verified: int
+    """The number of pending proofs that were confirmed against the log."""
 
 
 TopicId = Annotated[str, Meta(pattern=names.ENTITY_PATTERN)]
@@ -334,11 +357,16 @@ class Proof(Answer, frozen=True):
     """
 
     status: Literal["pending", "verified"]
+    """Whether the proof has been verified against the ordered log."""
     topic_id: str
     sequence_number: int
-    consensus_timestamp: str | None  # seconds.nanoseconds, as a string to keep all nine digits
-    running_hash: str  # base64
-    transaction_id: str  # account@seconds.nanoseconds
+    """The message's position in its topic, starting at 1."""
+    consensus_timestamp: str | None
+    """When the ordered log sequenced the message, as `seconds.nanoseconds`. A string keeps all digits."""
+    running_hash: str
+    """A hash of this message and all earlier ones, in base64."""
+    transaction_id: str
+    """The transaction that submitted the message, as `account@seconds.nanoseconds`."""
 
 
 class InitialTransaction(Answer, frozen=True):
@@ -357,7 +385,9 @@ class ChunkInfo(Answer, frozen=True):
     """The position of one chunk in a message that was split up. Tessera's messages have one chunk."""
 
     number: int
+    """The chunk's number, starting at 1."""
     total: int
+    """The total number of chunks."""
     initial_transaction_id: InitialTransaction | None = None
 
 
@@ -408,6 +438,7 @@ class TopicMessages(Answer, frozen=True):
     topic_id: str
     messages: list[TopicMessage]
     next: int
+    """The cursor for the next page, which may still be empty."""
 
 
 class TopicRows(Model, frozen=True):

@@ -61,9 +61,12 @@ class QueueConfig(Answer, frozen=True):
     heartbeat_seconds: int
     miss_limit: int
     lease_seconds: int
+    """The maximum lease duration, regardless of heartbeats."""
     max_attempts: int
     backoff_base_seconds: int
+    """The maximum backoff after the first failure. It doubles each time."""
     backoff_cap_seconds: int
+    """The maximum backoff after any failure."""
     weight: int
     paused: bool
 
@@ -107,10 +110,12 @@ class Backlog(Answer, frozen=True):
     ready: int
     leased: int
     waiting: int
-    parked: int  # capped at PARKED_COUNTED_MAX; the rest are counted as waiting
+    parked: int
+    """The number of tasks waiting for input, up to 1,000. Any others count as `waiting`."""
     held_back: int = 0  # ready tasks that are blocked by a limit or a pause, counted up to 1,000
     # absent unless the caller's API key lacks an effect class that ready tasks need
     needs_effects: dict[str, int] | UnsetType = UNSET
+    """Counts of ready tasks by each effect class that the caller's key lacks."""
 
 
 class DefineLimit(Model, frozen=True):
@@ -271,6 +276,7 @@ class Queues(Answer, frozen=True):
     """A page of queues, sorted by name. `next` is the cursor of the next page, or null on the last page."""
 
     queues: list[QueueConfig]
+    """The queues with their settings."""
     next: str | None
 
 
@@ -290,8 +296,11 @@ class TaskSpec(Model, frozen=True):
     title: Title | None = None  # default: derived from the brief
     # deduplicates: only one task in the queue holds this key at a time
     unique_key: IdempotencyKey | None = None
-    unique_until: Literal["claimed", "ended"] | None = None  # default: ended
-    unique_seconds: Delay = 0  # how long the task keeps the key after it succeeds
+    """A deduplication key. No new task is created while another task in the queue holds it."""
+    unique_until: Literal["claimed", "ended"] | None = None
+    """When the unique key is released: once the task is `claimed`, or has `ended` (the default)."""
+    unique_seconds: Delay = 0
+    """Seconds for which the task keeps its unique key after it succeeds."""
     uses: Resources = []  # resources that limits can apply to, such as an account or a repository
     alone: Resources = []  # resources to lock exclusively, such as a port or a directory tree
 
@@ -315,8 +324,10 @@ class AskTask(TaskRef, frozen=True):
     """
 
     wait: Wait = 0
-    follow: bool = False  # if the task was requeued, return its latest successor
-    original: bool = False  # return the brief as it was before any edit
+    follow: bool = False
+    """If the task was requeued, return the task that continues its work."""
+    original: bool = False
+    """Return the brief as it was before any edit."""
 
 
 class Requeue(TaskRef, frozen=True):
@@ -336,6 +347,7 @@ class Successor(Enqueued, frozen=True):
     """The new task that replaces a requeued task."""
 
     warnings: dict[str, str] | UnsetType = UNSET
+    """Warnings about tasks that still lack a result they need, by task id."""
 
 
 class EnqueuedBefore(Enqueued, frozen=True):
@@ -390,7 +402,9 @@ class TaskView(Answer, frozen=True):
     parks: int
     fencing_token: int
     pending_children: int
+    """The number of unfinished subtasks."""
     pending_deps: int
+    """The number of dependencies that are not done."""
     depends_on: list[str]
     children: list[str]
     worker: str | None
@@ -399,13 +413,20 @@ class TaskView(Answer, frozen=True):
     created_at: str
     updated_at: str
     not_before: str | None
+    """The earliest time at which the task can be claimed."""
     park_reason: str | None
+    """The question that the parked task is waiting on."""
     parked_by: str | None
+    """The API key that parked the task. It cannot resume it."""
     resume_at: str | None
+    """When the task will resume even without an answer."""
     last_error: str | None
     cancel_reason: str | None
+    """Why the task was cancelled."""
     requeued_from: str | None
-    cancel_at: str | UnsetType = UNSET  # when the task is cancelled automatically; absent if never
+    """The task that this one replaces."""
+    cancel_at: str | UnsetType = UNSET
+    """When the task will be cancelled if it has not finished."""
 
 
 class Tasks(Answer, frozen=True):
@@ -434,7 +455,8 @@ class Claim(Model, frozen=True):
     queues: QueueNames | None = None
     kinds: Kinds | None = None
     effect_classes: EffectClasses | None = None
-    wait_seconds: Wait = 0  # how long a service waits for a task; a local store responds immediately
+    wait_seconds: Wait = 0
+    """The maximum number of seconds to wait for a task (long polling). A local store does not wait."""
     idempotency_key: IdempotencyKey | None = None
     handover: bool | None = None  # include the task's handover in the lease
 
@@ -463,6 +485,7 @@ class Outcome(Answer, frozen=True):
     state: str
     output: Document
     output_sha256: str | None
+    """The SHA-256 of the output in canonical JSON."""
     result_id: str | None
 
 
@@ -472,12 +495,14 @@ class Input(Answer, frozen=True):
     park: int
     input: Document
     resumed_at: str
+    """When the answer arrived."""
 
 
 class Note(Answer, frozen=True):
     """A note on a task, or on a queue if `task_id` is null."""
 
     note_id: str
+    """The note's id."""
     queue: str
     task_id: str | None
     worker: str | None
@@ -506,13 +531,19 @@ class Question(Answer, frozen=True):
     answer_schema: Document
     park: int | None
     asked_by: str | None
+    """The worker that asked the question."""
     asked_key: str | None
+    """The API key that asked the question. It cannot answer it."""
     asked_at: str
+    """When the question was asked."""
     timed_out: bool
+    """True if the task resumed without an answer because the wait timed out."""
     answer: Document
     answered_by: str | None
+    """The name of the worker or API key that answered."""
     answered_at: str | None
     awaited: bool | UnsetType = UNSET
+    """For a question of `update_waits`: true while it can be answered."""
 
 
 class Instructions(Answer, frozen=True):
@@ -526,6 +557,7 @@ class Instructions(Answer, frozen=True):
     kind: str | None
     version: int
     text: str | None
+    """The instructions. Null in a lease if the worker has already received them."""
     created_at: str
 
 
@@ -533,6 +565,7 @@ class Progress(Answer, frozen=True):
     """The latest progress report for a task. `fencing_token` identifies the attempt that sent the report."""
 
     line: str | None
+    """A one-line description of the worker's progress."""
     fraction: float | None
     told_at: str
     fencing_token: int
@@ -551,8 +584,11 @@ class Handover(Answer, frozen=True):
     title: str
     instructions: list[Instructions]
     notes: list[Note]
+    """The newest notes about the task and its queue."""
     questions: list[Question]
+    """The newest questions, with their answers."""
     progress: Progress | None
+    """The progress of the previous attempt."""
     checkpoint: Document
 
 
@@ -580,7 +616,8 @@ class Lease(Answer, frozen=True):
     children: list[Outcome] = []
     dependencies: list[Outcome] = []
     inputs: list[Input] = []
-    handover: Handover | UnsetType = UNSET  # present if the claim requested it
+    handover: Handover | UnsetType = UNSET
+    """Context for the worker, such as notes and answered questions."""
 
 
 class Leases(Answer, frozen=True):
@@ -605,6 +642,7 @@ class Heartbeat(Model, frozen=True):
     fraction: Fraction | None = None
     checkpoint: Document = NULL
     renew: bool = False
+    """Continue under a new lease with a new fencing token."""
 
 
 class HeartbeatBatch(Model, frozen=True):
@@ -682,7 +720,8 @@ class Submit(Model, frozen=True):
     # up to 8 KiB; checked by the operation, so that one long error does not fail a whole batch
     error: str | None = None
     idempotency_key: IdempotencyKey | None = None  # required; sent as a header over HTTP
-    retry: bool = True  # if false, a failure dead-letters the task even if it has attempts left
+    retry: bool = True
+    """If false, a failure dead-letters the task even if it has attempts left. Default: true."""
 
 
 class Receipt(Answer, frozen=True):
@@ -695,6 +734,7 @@ class Receipt(Answer, frozen=True):
     idempotency_key: str
     submitted_at: str
     replayed: bool
+    """True if this is the original receipt, returned for a repeated request."""
     state: str
 
 
@@ -822,19 +862,25 @@ class ChildResult(Answer, frozen=True):
     """
 
     original_id: str
+    """The id that the child was created with."""
     task_id: str
+    """The id of the child, or of its latest successor if it was requeued."""
     kind: str
     state: str
     output: Document
     error: str | None
+    """Why a finished child has no output."""
 
 
 class ChildResults(Answer, frozen=True):
     """A page of a task's children, in order of creation. If `more` is true, continue after `cursor`."""
 
     children: list[ChildResult]
+    """The children, in order of creation."""
     cursor: int
+    """The value of `after` for the next page."""
     more: bool
+    """True if another page follows."""
 
 
 class Park(Model, frozen=True):
@@ -844,7 +890,9 @@ class Park(Model, frozen=True):
     fencing_token: Token
     reason: Reason
     resume_within: Annotated[float, Meta(gt=0, le=limits.PARK_SECONDS_MAX)] | None = None
-    input_schema: Document = NULL  # a JSON Schema that the input to `resume` must match
+    """Seconds after which the task resumes even without an answer."""
+    input_schema: Document = NULL
+    """A JSON Schema that the answer must match."""
 
 
 class Resume(Model, frozen=True):
@@ -871,6 +919,7 @@ class Reaped(Answer, frozen=True):
     """How many overdue items, such as expired leases and due retries, were processed."""
 
     reaped: int
+    """The number of expired leases, due retries and timed-out parks processed."""
 
 
 Cost = Annotated[float, Meta(ge=0)]
@@ -963,8 +1012,10 @@ class Counts(Answer, frozen=True):
 
     as_of: str
     queues: dict[str, QueueCounts]
+    """Task counts by state, for each queue."""
     recount: dict[str, QueueCounts] | UnsetType = UNSET
     agree: bool | UnsetType = UNSET
+    """True if the two counts match."""
 
 
 class QueueHealth(Answer, frozen=True):
@@ -977,18 +1028,25 @@ class QueueHealth(Answer, frozen=True):
     dead: int
     cancelled: int
     oldest_ready_age_seconds: float | None
+    """Seconds that the oldest claimable task has been waiting."""
     expired_leases: int
     stalled: bool = False
+    """True if a task is claimable but no worker has been active for five minutes."""
 
 
 class Health(Answer, frozen=True):
     """The health of the store and of each queue."""
 
     db_ok: bool
+    """True if the store is responding."""
     version: str
+    """The version of Tessera."""
     time: str
+    """The current time on the store's clock."""
     reaper_last_run: str | None
+    """When expired leases and other overdue work were last processed."""
     queues: dict[str, QueueHealth]
+    """Task counts and overdue work, for each queue."""
 
 
 class ListEvents(Model, frozen=True):
@@ -996,21 +1054,25 @@ class ListEvents(Model, frozen=True):
 
     after: Annotated[int, Meta(ge=0, le=limits.INTEGER_MAX)] = 0
     limit: Annotated[int, Meta(ge=1, le=limits.EVENTS_PAGE_MAX)] = limits.PAGE_DEFAULT
-    follow: bool = False  # stream new events as server-sent events; a local store ignores this
+    follow: bool = False
+    """Stream new events as server-sent events. A local store ignores this."""
 
 
 class Event(Answer, frozen=True):
     """An entry in the event log. `data` never contains a task's input, output, error or reason."""
 
     seq: int
+    """The event's sequence number in the event log."""
     at: str
     type: str
+    """The event type."""
     queue: str | None
     task_id: str | None
     worker: str | None
     fencing_token: int | None
     key_id: str | None
     data: Document
+    """Additional data, which depends on the event type."""
 
 
 class Events(Answer, frozen=True):
@@ -1028,4 +1090,6 @@ class Details(Model, frozen=True):
 
     title: Annotated[str, Meta(max_length=limits.TITLE_CHARS_MAX)]
     brief: str
+    """The task's instructions, as text."""
     input: Document = NULL
+    """Data that accompanies the brief, as any JSON."""

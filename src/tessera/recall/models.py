@@ -39,12 +39,16 @@ class NounScent(Answer, frozen=True):
     store: str | None
     bucket: str | None
     title: str
+    """The document's title, or else its first line or its key."""
     summary: str
+    """The document's first lines and the matching passage."""
     tokens: int
+    """The number of tokens in the title and summary."""
     size: int
     sha256: str
     version: int
     score: float
+    """The relevance, from 0 to 1."""
 
 
 class Nouns(Answer, frozen=True):
@@ -63,8 +67,10 @@ class NounRef(Model, frozen=True):
     """
 
     place: Name
+    """The record store or bucket, which is the part of a `ref` before the slash."""
     key: Key
     home: Home | None = None
+    """Chooses between a record store and a bucket that have the same name."""
 
 
 class NounVersion(Answer, frozen=True):
@@ -137,8 +143,11 @@ class ReflexMatch(Answer, frozen=True):
 
     key: str
     step: Document
+    """The action to take."""
     score: float
+    """The similarity, from 0 to 1."""
     exact: bool
+    """True if the reflex matches exactly."""
 
 
 class DeadEnd(Answer, frozen=True):
@@ -148,6 +157,7 @@ class DeadEnd(Answer, frozen=True):
     kind: str
     error: str | None
     score: float
+    """The similarity, from 0 to 1."""
 
 
 class Recalled(Answer, frozen=True):

@@ -135,6 +135,7 @@ class FeedPage(Answer, frozen=True):
     feed: str
     items: list[FeedItem]
     next: int
+    """The cursor for the next page, which may still be empty."""
 
 
 class FeedHead(Answer, frozen=True):
@@ -142,6 +143,7 @@ class FeedHead(Answer, frozen=True):
 
     feed: str
     head: int
+    """The cursor of the latest item."""
     updated_at: str
 
 

@@ -51,6 +51,7 @@ class Schedule(Answer, frozen=True):
     overlap: str
     paused: bool
     next_at: str | None
+    """When the next task is due, or null while the schedule is paused."""
     last_task_id: str | None
 
 
@@ -61,4 +62,5 @@ class Schedules(Answer, frozen=True):
     """
 
     schedules: list[Schedule]
+    """The schedules."""
     next: str | None

@@ -23,15 +23,24 @@ class AskStatistics(Model, frozen=True):
     """
 
     since: Instant | None = None
-    until: Instant | None = None  # exclusive
+    """The start of the period. Default: an hour before `until`."""
+    until: Instant | None = None
+    """The end of the period, exclusive. Default: now."""
     bucket_seconds: Annotated[int, Meta(ge=60, le=86_400, multiple_of=60)] | None = None
+    """The length of a bucket, in whole minutes. Default: suits the period."""
     by: Dimension | None = None
+    """Return a series for each queue, worker or model."""
     queue: Name | None = None
     worker: Worker | None = None
+    """Only this worker."""
     model: Annotated[str, Meta(min_length=1, max_length=256)] | None = None
+    """Only this model's jobs."""
     order: Order = "attempts"
+    """Which series come first."""
     limit: Annotated[int, Meta(ge=1, le=1_000)] = 8
+    """The number of series. The rest are added up in `others`."""
     totals_only: bool = False
+    """Omit the values of each bucket."""
 
 
 class StatisticsUpdated(Answer, frozen=True):
@@ -57,19 +66,33 @@ class Totals(Answer, frozen=True):
     """
 
     done: int
+    """Tasks that succeeded."""
     failed: int
+    """Failed attempts."""
     expired: int
+    """Failed attempts whose lease expired."""
     dead: int
+    """Tasks that were dead-lettered."""
     failure_rate: float | None
+    """`failed` divided by `done` plus `failed`."""
     wait_p50: float | None
+    """The median seconds from claimable to claimed."""
     wait_p95: float | None
+    """The 95th percentile of the waiting time in seconds."""
     run_p50: float | None
+    """The median seconds from claim to result."""
     run_p95: float | None
+    """The 95th percentile of the run time in seconds."""
     jobs: int
+    """The number of model jobs."""
     unpriced: int
+    """Model jobs that reported no cost."""
     cost_usd: float
+    """The cost of model jobs in US dollars."""
     tokens: int
+    """The tokens that model jobs used."""
     last_seen_at: str | None
+    """The latest claim, end of an attempt or model job."""
 
 
 class Series(Answer, frozen=True):
@@ -80,17 +103,29 @@ class Series(Answer, frozen=True):
     """
 
     name: str
+    """The queue, worker or model."""
     totals: Totals
+    """The totals over the whole period."""
     done: list[int]
+    """Tasks that succeeded, per bucket."""
     failed: list[int]
+    """Failed attempts, per bucket."""
     dead: list[int]
+    """Tasks that were dead-lettered, per bucket."""
     backlog: list[int | None]
+    """Unfinished tasks at the end of each bucket, or null if unknown."""
     wait_p50: list[float | None]
+    """The median seconds from claimable to claimed, per bucket."""
     wait_p95: list[float | None]
+    """The 95th percentile of the waiting time in seconds, per bucket."""
     run_p50: list[float | None]
+    """The median seconds from claim to result, per bucket."""
     run_p95: list[float | None]
+    """The 95th percentile of the run time in seconds, per bucket."""
     cost_usd: list[float]
+    """The cost of model jobs in US dollars, per bucket."""
     tokens: list[int]
+    """The tokens that model jobs used, per bucket."""
 
 
 class Statistics(Answer, frozen=True):
@@ -107,12 +142,22 @@ class Statistics(Answer, frozen=True):
     """
 
     since: str
+    """The start of the first bucket."""
     until: str
+    """The end of the last bucket."""
     bucket_seconds: int
+    """The length of a bucket."""
     starts: list[str]
+    """The start of each bucket."""
     total: Series
+    """Everything that the request selects."""
     series: list[Series]
+    """One series for each queue, worker or model."""
     others: Series | None
+    """The sum of the series beyond the limit, or null."""
     omitted: int
+    """The number of series beyond the limit."""
     complete: bool
+    """False while history is still being counted."""
     progress: float
+    """The fraction of the history that has been counted."""

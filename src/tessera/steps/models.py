@@ -29,14 +29,19 @@ class NewStep(Model, frozen=True):
     """
 
     key: StepKey
+    """Identifies the step within its task."""
     name: StepName
+    """The step's name, for people."""
     kind: StepKind = "step"
+    """`step`, `sleep`, or `internal` for bookkeeping that is not shown to people."""
     output: Document = NULL
+    """The step's result, as any JSON up to 256 KiB. It is stored verbatim."""
     blobs: StepBlobs = []
     detail: Document = NULL
     error: StepError | None = None
     duration_seconds: Amount | None = None
     model: StepModel | None = None
+    """The model that the step called."""
     input_tokens: TokenCount | None = None
     output_tokens: TokenCount | None = None
     cost_usd: Amount | None = None
@@ -57,6 +62,7 @@ class StepsRecorded(Answer, frozen=True):
     """
 
     existing: list[str]
+    """The keys that were already recorded. Their earlier steps are kept."""
 
 
 class ReadSteps(Model, frozen=True):
@@ -66,6 +72,7 @@ class ReadSteps(Model, frozen=True):
     after: After = 0
     limit: Limit = limits.PAGE_DEFAULT
     from_last: StepKey | None = None
+    """Start at the step with the greatest key that has this prefix, if there is one."""
 
 
 class Step(Answer, frozen=True):
@@ -76,20 +83,26 @@ class Step(Answer, frozen=True):
     """
 
     key: str
+    """Identifies the step within its task."""
     name: str
+    """The step's name, for people."""
     kind: str
+    """`step`, `sleep`, or `internal` for bookkeeping that is not shown to people."""
     output: Document
+    """The step's result, as any JSON up to 256 KiB. It is stored verbatim."""
     blobs: list[str]
     detail: Document
     error: str | None
     duration_seconds: float | None
     model: str | None
+    """The model that the step called."""
     input_tokens: int | None
     output_tokens: int | None
     cost_usd: float | None
     attempt: int
     recorded_at: str
     inherited: bool = False
+    """True if a requeue copied the step from an earlier task."""
 
 
 class Steps(Answer, frozen=True):
@@ -97,6 +110,7 @@ class Steps(Answer, frozen=True):
 
     steps: list[Step]
     cursor: int
+    """The value of `after` for the next read."""
     more: bool
 
 
@@ -120,6 +134,7 @@ class ListGroupResults(Model, frozen=True):
 
     task_id: KnownId
     groups: Annotated[list[WaitName], Meta(max_length=limits.PAGE_MAX)]
+    """The names of up to 1,000 groups."""
     after: After = 0
     limit: Limit = limits.PAGE_MAX
 
@@ -128,11 +143,15 @@ class GroupResult(ChildResult, frozen=True):
     """The outcome of a child. `exact` is a done child's last step, if its key starts with `result:`."""
 
     exact: Step | None
+    """A done child's last step, if its key starts with `result:`."""
 
 
 class GroupResults(Answer, frozen=True):
     """A page of the children in some groups, oldest first. If `more` is true, continue after `cursor`."""
 
     children: list[GroupResult]
+    """The children, in order of creation."""
     cursor: int
+    """The value of `after` for the next page."""
     more: bool
+    """True if another page follows."""

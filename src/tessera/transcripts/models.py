@@ -24,8 +24,11 @@ class NewTranscriptEntry(Model, frozen=True):
     """
 
     kind: EntryKind
+    """What the text is."""
     text: EntryText
+    """The text, up to 64 KiB."""
     label: Label = ""
+    """The command or step that the entry belongs to."""
     exit_code: ExitCode | None = None
     omitted_bytes: Annotated[int, Meta(ge=0, le=limits.TRANSCRIPT_OMITTED_BYTES_MAX)] = 0
 
@@ -40,7 +43,9 @@ class AppendTranscript(Model, frozen=True):
     task_id: KnownId
     fencing_token: Token
     first_number: Version
+    """The number of the first of these entries within the attempt."""
     entries: Annotated[list[NewTranscriptEntry], Meta(max_length=limits.TRANSCRIPT_ENTRIES_PER_APPEND_MAX)]
+    """Up to 100 entries."""
 
 
 class TranscriptAppended(Answer, frozen=True):
@@ -68,11 +73,16 @@ class TranscriptEntry(Answer, frozen=True):
     """
 
     cursor: int
+    """The entry's position in the task's transcript."""
     attempt: int
     at: str
+    """When the entry was stored."""
     kind: str
+    """What the text is, such as `prompt`, `message`, `command` or `output`."""
     label: str
+    """The command or step that the entry belongs to."""
     text: str
+    """The text. A long or streamed text takes several entries."""
     exit_code: int | None
     omitted_bytes: int
 
@@ -81,5 +91,7 @@ class Transcript(Answer, frozen=True):
     """A page of a transcript. Pass `cursor` as `after` to continue. `more` is true if entries remain."""
 
     entries: list[TranscriptEntry]
+    """The entries, oldest first."""
     cursor: int
+    """The value of `after` for the next read."""
     more: bool

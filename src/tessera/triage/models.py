@@ -38,7 +38,8 @@ class _IdFilter(Model, frozen=True, kw_only=True):
     The field is keyword-only, so it does not shift the positional fields of subclasses.
     """
 
-    id_prefix: KnownId | None = None  # matching tasks are listed in id order instead of by age
+    id_prefix: KnownId | None = None
+    """Only tasks whose id starts with this text. They are listed in id order."""
 
 
 class TaskFilter(_IdFilter, frozen=True):
@@ -48,15 +49,20 @@ class TaskFilter(_IdFilter, frozen=True):
     kind: Name | None = None
     state: State | None = None
     effect_class: EffectClass | None = None
-    worker: Words | None = None  # the lease holder, or the worker of the last result
-    error: Words | None = None  # a substring of the last error, ignoring case
+    worker: Words | None = None
+    """The worker that holds the task or submitted its last result."""
+    error: Words | None = None
+    """Text to find in the last error. Case-insensitive."""
     text: Words | None = None  # each word must occur in the brief, output, error, notes or id
     cause: Words | None = None  # a cause id from `failures`
     since: Instant | None = None  # bounds the time of the last change; RFC 3339
     until: Instant | None = None
-    unresolved: bool = False  # exclude tasks that were requeued or dismissed
+    unresolved: bool = False
+    """Exclude dead tasks that were requeued or dismissed."""
     min_priority: Priority | None = None
+    """Only tasks with at least this priority."""
     max_priority: Priority | None = None
+    """Only tasks with at most this priority."""
 
 
 class FindTasks(TaskFilter, frozen=True):
@@ -68,6 +74,7 @@ class FindTasks(TaskFilter, frozen=True):
     """
 
     sort: Sort = "newest"
+    """The sort order: newest, oldest, most recently changed or highest priority first."""
     limit: Limit = limits.PAGE_DEFAULT
     after: AfterId | None = None
 
@@ -148,10 +155,14 @@ class FailureGroup(Answer, frozen=True):
 
     cause: str
     error: str
+    """The most informative line of the latest error."""
     count: int
     queues: dict[str, int]
+    """The number of these tasks in each queue."""
     first_at: str
+    """When the first of these tasks failed."""
     last_at: str
+    """When the most recent of these tasks failed."""
     last_task_id: str
 
 
@@ -181,7 +192,8 @@ class RequeueTasks(Model, frozen=True):
     change_id: ChangeId | None = None
     downstream: bool = False  # also requeue the tasks that died without their results
     from_scratch: bool = False  # drop the named tasks' children, resume inputs, steps and checkpoints
-    preview: bool = False  # change nothing, and return `failed_prerequisites`
+    preview: bool = False
+    """Change nothing; only report which tasks should be requeued first."""
 
 
 class CancelTasks(Model, frozen=True):
@@ -194,7 +206,8 @@ class CancelTasks(Model, frozen=True):
     task_ids: TaskIds
     reason: Reason
     change_id: ChangeId | None = None
-    unstarted: bool = False  # skip tasks that have ever been claimed
+    unstarted: bool = False
+    """Skip tasks that have ever been claimed."""
 
 
 class DismissTasks(Model, frozen=True):
@@ -206,6 +219,7 @@ class DismissTasks(Model, frozen=True):
 
     task_ids: TaskIds
     dismissed: bool = True
+    """True marks dead tasks as needing no attention. False reverses that."""
     change_id: ChangeId | None = None
 
 
@@ -224,6 +238,7 @@ class EditTasks(Model, frozen=True):
     delay_seconds: Delay | None = None  # from now; 0 removes the delay
     cancel_after_seconds: Expiry | None = None  # from now; 0 means never
     undo: ChangeId | None = None
+    """The id of the change whose edits should be reverted."""
     change_id: ChangeId | None = None
 
 
@@ -250,7 +265,9 @@ class Requeued(Answer, frozen=True):
     requeued: dict[str, str]
     passed_over: dict[str, str]
     warnings: dict[str, str] | UnsetType = UNSET
+    """Warnings about tasks that still lack a result they need, by task id."""
     failed_prerequisites: dict[str, list[str]] | UnsetType = UNSET
+    """In a preview: the tasks to requeue, each with its failed children and dependencies."""
 
 
 class CancelledTasks(Answer, frozen=True):
@@ -262,6 +279,7 @@ class CancelledTasks(Answer, frozen=True):
     change_id: str
     cancelled: list[str]
     descendants: int
+    """The number of unfinished subtasks that were also cancelled."""
     passed_over: dict[str, str]
 
 
@@ -273,6 +291,7 @@ class Dismissed(Answer, frozen=True):
 
     change_id: str
     dismissed: list[str]
+    """The tasks that were dismissed."""
     passed_over: dict[str, str]
 
 
@@ -292,6 +311,7 @@ class Undone(Answer, frozen=True):
     recalled: list[str]
     passed_over: dict[str, str]
     restored: list[str] = []
+    """Edited tasks whose previous values were restored."""
     warnings: dict[str, str] | UnsetType = UNSET
 
 
@@ -316,6 +336,7 @@ class Change(Answer, frozen=True):
     requeued: dict[str, str]
     cancelled: list[str]
     dismissed: list[str]
+    """Dead tasks that were dismissed."""
     next: int | None
     edited: list[str] = []
 
@@ -339,6 +360,7 @@ class HeldTask(Answer, frozen=True):
     attempts: int
     claimed_at: str
     heard_at: str
+    """When the lease holder was last heard from."""
     expires_at: str
     hard_expires_at: str
     progress: str | None
@@ -356,7 +378,9 @@ class WorkerView(Answer, frozen=True):
     worker: str
     tasks: list[HeldTask]
     lapsed_at: str | None
+    """When a lease last expired, if within the last hour."""
     lapses: int
+    """The number of leases that expired in the last hour."""
 
 
 class Workers(Answer, frozen=True):
@@ -389,6 +413,7 @@ class Cost(Answer, frozen=True):
     cost_usd: float
     jobs: int
     unpriced: int
+    """The number of model jobs with no recorded cost."""
 
 
 class Costs(Answer, frozen=True):
@@ -402,10 +427,16 @@ class Costs(Answer, frozen=True):
     """
 
     total_usd: float
+    """The total cost in US dollars."""
     queues: list[Cost]
+    """The costs by queue."""
     workers: list[Cost]
+    """The costs by worker."""
     models: list[Cost]
+    """The costs by model."""
     days: list[Cost]
+    """The costs by UTC day, newest first."""
     looked: int
     whole: bool
     tokens: int = 0
+    """The number of model input and output tokens."""

@@ -184,10 +184,12 @@ class ExportEntries(Model, frozen=True):
         "groups",
         "shared_limits",
     ] = "tasks"
-    queues: Annotated[str, Meta(max_length=6_500)] | None = None  # comma-separated; null for all
+    queues: Annotated[str, Meta(max_length=6_500)] | None = None
+    """Comma-separated queue names. Default: all queues."""
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
     format: Annotated[int, Meta(ge=1, le=5)] = 1
+    """5 for a complete export. Earlier formats omit what their readers would reject."""
 
 
 class Exported(Answer, frozen=True):
@@ -218,6 +220,7 @@ class ImportEntries(Model, frozen=True):
 
     entries: Annotated[list[Document], Meta(max_length=limits.PAGE_MAX)]
     finish: bool = False
+    """True if this request completes the import."""
     queues: list[Name] | None = None
     conflicts: list[str] = []
 
@@ -230,7 +233,10 @@ class Imported(Answer, frozen=True):
     """
 
     imported: int
+    """The number of entries imported."""
     known: int
+    """The number of entries that already existed."""
     passed_over: dict[str, str]
     left: bool = False
+    """True if work remains, so the request to finish must be repeated."""
     conflicts: list[str] = []

@@ -18,15 +18,20 @@ class GroupChild(Child, frozen=True, kw_only=True):
     """A child task that belongs to a named group. Its `task_id` is required."""
 
     group: WaitName
+    """The name of the child's group."""
 
 
 class WaitQuestion(Model, frozen=True):
     """A question that a task waits for. If the task has already used `key`, the other fields are ignored."""
 
     key: WaitName
+    """Identifies the question within its task."""
     text: Reason
+    """The question."""
     schema: Document = NULL
+    """A JSON Schema that the answer must match."""
     expires_in: float | None = None
+    """The number of seconds for which the question can be answered."""
 
 
 class UpdateWaits(Model, frozen=True):
@@ -35,28 +40,41 @@ class UpdateWaits(Model, frozen=True):
     task_id: KnownId
     fencing_token: Token
     children: Annotated[list[GroupChild], Meta(max_length=limits.CHILDREN_PER_UPDATE_MAX)] = []
+    """Children to create. One that the task already has only moves to its `group`."""
     cancel: GroupNames = []
+    """The groups whose unfinished children to cancel."""
     groups: GroupNames = []
+    """The groups that the task waits for."""
     questions: Annotated[list[WaitQuestion], Meta(max_length=limits.QUESTIONS_AWAITED_MAX)] | None = None
+    """All questions that the task waits for. Default: unchanged."""
     reset_failures: bool = False
+    """Set the task's failure count to 0."""
     suspend: bool = False
+    """End the lease without counting a failure, until one of the waits is over."""
     wake_in: Delay | None = None
+    """The longest suspension, in seconds."""
     wake_on_all: bool = False
+    """Wait for all of `groups` instead of the first."""
     needs_cleanup: bool = False
+    """Enqueue a clean-up task if the task is cancelled during this suspension."""
 
 
 class WaitGroup(Answer, frozen=True):
     """A group of children. `ended_at` is when its last child ended, or null while any is unfinished."""
 
     group: str
+    """The group's name."""
     size: int
+    """The number of children in the group."""
     ended_at: str | None
+    """When the last child ended, or null while any is unfinished."""
 
 
 class WaitAnswer(Answer, frozen=True):
     """The answer to a question that a task waits for."""
 
     key: str
+    """The question's key."""
     answer: Document
     answered_at: str
 
@@ -65,5 +83,8 @@ class Waits(Answer, frozen=True):
     """The groups that a task waits for and the answers to its questions, as of the store's time `now`."""
 
     now: str
+    """The store's time."""
     groups: list[WaitGroup]
+    """The groups that the task waits for."""
     answers: list[WaitAnswer]
+    """The answers to the questions that the task waits for."""
