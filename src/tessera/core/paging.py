@@ -5,8 +5,10 @@ The `counts` and `health` operations are not paginated, because they must show a
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeVar
+
+Page = TypeVar("Page")
 
 
 def page_of(rows: Sequence[Any], limit: int, key: str) -> tuple[Sequence[Any], Any]:
@@ -16,3 +18,11 @@ def page_of(rows: Sequence[Any], limit: int, key: str) -> tuple[Sequence[Any], A
     """
     page = rows[:limit]
     return page, getattr(page[-1], key) if len(rows) > limit else None
+
+
+def all_pages(read: Callable[..., Page], *args: Any, **options: Any) -> Iterator[Page]:
+    """Yield every page of a list operation such as `store.tasks`, passing each page's `next` as `after`."""
+    page: Any = read(*args, **options)
+    yield page
+    while page.next is not None:
+        yield (page := read(*args, **options, after=page.next))

@@ -5,12 +5,14 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.plans import identity, legacy_ids, namesakes
 from tessera.plans.identity import Source
@@ -190,12 +192,6 @@ def _has_title(text: str, item: Item) -> bool:
 
 
 def _all_tasks(store: Tessera, queue: str) -> Iterator[TaskView]:
-    after = None
-    while True:
-        try:
-            page = store.tasks(queue, limit=PAGE_MAX, after=after)
-        except NotFound:  # the queue has not been created yet
-            return
-        yield from page.tasks
-        if (after := page.next) is None:
-            return
+    with suppress(NotFound):  # the queue has not been created yet
+        for page in all_pages(store.tasks, queue, limit=PAGE_MAX):
+            yield from page.tasks

@@ -18,6 +18,7 @@ from cronsim import CronSim
 from msgspec import Struct
 
 from tessera.core import cron_syntax
+from tessera.core.durations import format_duration
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.schedules.models import Schedule
@@ -72,20 +73,10 @@ def latest_slots(times: Times, after: int, until: int, most: int) -> list[int]:
 def described(schedule: Schedule) -> str:
     """Describe a schedule's timing in English."""
     if schedule.every_seconds is not None:
-        return f"Every {_format_duration(schedule.every_seconds)}"
+        return f"Every {format_duration(schedule.every_seconds)}"
     assert schedule.cron is not None
     description = cron_syntax.explained(schedule.cron)
     return f"{description}, {schedule.timezone}"
-
-
-def _format_duration(seconds: int) -> str:
-    """Format a duration, for example as `1 h 30 min`."""
-    parts: list[str] = []
-    for unit, length in (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1)):
-        number, seconds = divmod(seconds, length)
-        if number:
-            parts.append(f"{number} {unit}")
-    return " ".join(parts)
 
 
 def _slots(times: Times, after: int) -> Iterator[int]:

@@ -13,6 +13,7 @@ from typing import Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.paging import all_pages
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import Question
@@ -96,12 +97,8 @@ def open_questions(store: Tessera, queue: str) -> list[Question]:
 
 def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
     """Yield all unanswered questions in `queue`, or in every queue if `queue` is None."""
-    after = None
-    while True:
-        page = store.questions(queue=queue, open=True, limit=PAGE_MAX, after=after)
+    for page in all_pages(store.questions, queue=queue, open=True, limit=PAGE_MAX):
         yield from page.questions
-        if (after := page.next) is None:
-            return
 
 
 def tag(kind: Kind, subject: str = "") -> str:

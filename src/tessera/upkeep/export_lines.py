@@ -15,6 +15,7 @@ from msgspec import structs
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
 from tessera.core.names import VERSION
+from tessera.core.paging import all_pages
 from tessera.core.progress import ProgressCallback
 from tessera.upkeep.entries import FORMAT_MIN, LATER_PARTS
 from tessera.upkeep.models import Exported
@@ -76,7 +77,7 @@ def exported(
     lines = 1
     for what in (part for part in _PARTS if wanted.get(part, True)):
         done, total = 0, tasks if what == "tasks" else not_exported.pop(what, 0)
-        for page in _pages(store, what, names, format):
+        for page in all_pages(store.export_entries, what, names, format=format):
             left_out |= page.left_out
             not_exported |= page.not_exported
             if blobs and names is not None and what not in ("removed", "transcripts"):
@@ -113,15 +114,6 @@ def _has(store: Any, what: str, queues: list[str] | None) -> bool:
     except InvalidRequest:  # the service is older than this part
         return False
     return bool(page.entries or page.left_out)
-
-
-def _pages(store: Any, what: str, queues: list[str] | None, format: int) -> Iterator[Exported]:
-    after = None
-    while True:
-        page: Exported = store.export_entries(what, queues, after=after, format=format)
-        yield page
-        if (after := page.next) is None:
-            return
 
 
 def _is_progress(what: str, line: dict[str, Any]) -> bool:

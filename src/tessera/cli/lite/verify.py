@@ -12,6 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.maintenance.commands import progress
 from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_pages
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -89,14 +90,9 @@ def _export_claims(store: Tessera, topic_id: str) -> None:
     """Print the stored task claims that belong to the log `topic_id`, as JSON Lines."""
     import msgspec
 
-    after: str | None = None
-    while True:
-        page = store.claims(topic_id=topic_id, limit=PAGE_MAX, after=after)
+    for page in all_pages(store.claims, topic_id=topic_id, limit=PAGE_MAX):
         for claim in page.claims:
             click.echo(msgspec.json.encode(claim))
-        after = page.next
-        if after is None:
-            return
 
 
 @click.command()

@@ -9,6 +9,7 @@ from msgspec import Struct
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.durations import format_duration
 from tessera.core.limits import SECOND_US
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
@@ -110,11 +111,7 @@ def rules(response: RulesShown) -> Renderable:
 
 def duration(seconds: float) -> str:
     """Format a duration as in a rules file, such as `1h30m`."""
-    remaining, text = round(seconds), ""
-    for unit, size in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)):
-        number, remaining = divmod(remaining, size)
-        text += f"{number}{unit}" if number else ""
-    return text or "0s"
+    return format_duration(round(seconds)).replace("min", "m").replace(" ", "")
 
 
 @view

@@ -9,6 +9,7 @@ import click
 from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.durations import UNITS
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 
 if TYPE_CHECKING:
@@ -156,6 +157,5 @@ def _duration(seconds: float | None) -> str | None:
     """Format a duration with two or three significant digits."""
     if seconds is None:
         return None
-    units = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
-    unit, size = next(((unit, size) for unit, size in units if seconds >= size), ("ms", 0.001))
+    unit, size = next(((unit, size) for unit, size in UNITS if seconds >= size), ("ms", 0.001))
     return f"{seconds / size:.{1 if seconds < 10 * size else 0}f} {unit}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +17,7 @@ from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
+from tessera.core.paging import all_pages
 from tessera.core.safe_text import visible
 
 if TYPE_CHECKING:
@@ -298,19 +299,11 @@ def _confirmed_matches(
     if not yes and sys.stdin.isatty():
         click.confirm(f"{action.capitalize()} {count}?", abort=True, err=True)
     # Collect all ids first: ending one task may start others, which the filters would then miss.
-    task_ids = [task_id for search in searches for task_id in _matching_ids(store, search)]
+    pages = (page for search in searches for page in all_pages(store.find_tasks, limit=PAGE_MAX, **search))
+    task_ids = [task.task_id for page in pages for task in page.tasks]
     if action == "requeue":
         task_ids.reverse()  # oldest first, so that successors keep their order in the queue
     return task_ids
-
-
-def _matching_ids(store: Tessera, search: dict[str, Any]) -> Iterator[str]:
-    after = None
-    while True:
-        page = store.find_tasks(limit=PAGE_MAX, after=after, **search)
-        yield from (task.task_id for task in page.tasks)
-        if (after := page.next) is None:
-            return
 
 
 def _announce(count: int, action: str) -> None:

@@ -13,7 +13,8 @@ import msgspec
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
-from tessera.core.limits import DAY_SECONDS, SECOND_US, SHOWN_CHARS_MAX
+from tessera.core.durations import UNITS, format_duration
+from tessera.core.limits import SECOND_US, SHOWN_CHARS_MAX
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.timestamps import instant_us, rfc3339
@@ -26,7 +27,6 @@ from tessera.user_tasks.work import work_in
 
 HERE: Final = Path(__file__).parent
 _CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
-_UNITS: Final = (("d", DAY_SECONDS), ("h", 3_600), ("min", 60), ("s", 1))
 _JUST_NOW_SECONDS: Final = 5
 _CENT: Final = 0.01
 
@@ -121,7 +121,7 @@ def lasted(begin: str, end: str) -> str:
 
 
 def _one_unit(seconds: float) -> str:
-    unit, size = next(((unit, size) for unit, size in _UNITS if seconds >= size), ("s", 1))
+    unit, size = next(((unit, size) for unit, size in UNITS if seconds >= size), ("s", 1))
     return f"{int(seconds // size)} {unit}"
 
 
@@ -149,21 +149,14 @@ def figure(value: float | None, unit: str) -> str:
     if unit == "rate":
         return "<0.1%" if 0 < value < 0.001 else f"{value:.1%}"
     if unit == "seconds":
-        name, size = next(((name, size) for name, size in _UNITS if value >= size), ("ms", 0.001))
+        name, size = next(((name, size) for name, size in UNITS if value >= size), ("ms", 0.001))
         return f"{value / size:.{int(size >= 1 and value < 10 * size)}f} {name}"
     return f"{value:,.0f}"
 
 
 def duration(seconds: float) -> str:
     """Format a duration in its two largest units, such as `2 h 5 min`."""
-    left = max(0, int(seconds))
-    largest = next((index for index, (_, size) in enumerate(_UNITS) if left >= size), 0)
-    parts = []
-    for unit, size in _UNITS[largest : largest + 2]:
-        number, left = divmod(left, size)
-        if number:
-            parts.append(f"{number} {unit}")
-    return " ".join(parts) or "0 s"
+    return format_duration(seconds, units=2)
 
 
 def text(content: str | None) -> str:

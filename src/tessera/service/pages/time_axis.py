@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import Final
 
+from tessera.core.durations import format_duration
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 
 _BREAK_SHARE: Final = 0.12  # the width of a shortened period, relative to all other time
@@ -91,9 +92,7 @@ def _shortened(gaps: Sequence[tuple[int, int]], total: int) -> tuple[set[tuple[i
 def _elapsed(seconds: float) -> str:
     if seconds < 60:
         return f"{round(seconds, 3):g} s"
-    days, hours, minutes = int(seconds // DAY_SECONDS), int(seconds // 3_600 % 24), int(seconds // 60 % 60)
-    parts = zip((days, hours, minutes, int(seconds % 60)), ("d", "h", "min", "s"), strict=True)
-    return " ".join(f"{number} {unit}" for number, unit in parts if number)
+    return format_duration(seconds)
 
 
 def span(seconds: float) -> str:

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.paging import all_pages
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
@@ -118,12 +119,8 @@ def resume(store: Tessera, queues: Sequence[str] | None = None) -> None:
 
 def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
     """Yield all tasks in `queue` that have the given `state`, oldest first."""
-    after = None
-    while True:
-        page = store.tasks(queue, state, limit=PAGE_MAX, after=after)
+    for page in all_pages(store.tasks, queue, state, limit=PAGE_MAX):
         yield from page.tasks
-        if (after := page.next) is None:
-            return
 
 
 class Monitor:

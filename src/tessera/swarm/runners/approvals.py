@@ -15,6 +15,7 @@ from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.mcp.held_tools import APPROVAL_PREFIX
 from tessera.queue.models import Question
@@ -116,13 +117,9 @@ def _allowed(store: Tessera, task_id: str, *, spending: bool) -> dict[str, str]:
 
 def _decisions(store: Tessera, task_id: str) -> dict[str, str]:
     """Return `ALLOW` or `REFUSE` for each answered approval question of a task, by the question's text."""
-    page = store.questions(task_id, limit=PAGE_MAX)
-    questions = list(page.questions)
-    while page.next is not None:
-        page = store.questions(task_id, limit=PAGE_MAX, after=page.next)
-        questions += page.questions
     return {
         question.question: REFUSE if decision == REFUSE else ALLOW
-        for question in questions
+        for page in all_pages(store.questions, task_id, limit=PAGE_MAX)
+        for question in page.questions
         if (decision := decision_of(question))
     }

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
@@ -63,12 +64,8 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
 
 def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
     """Yield all tasks of a queue that match the filters of `find_tasks`, oldest first."""
-    after = None
-    while True:
-        page = store.find_tasks(queue=queue, sort="oldest", limit=PAGE_MAX, after=after, **filters)
+    for page in all_pages(store.find_tasks, queue=queue, sort="oldest", limit=PAGE_MAX, **filters):
         yield from page.tasks
-        if (after := page.next) is None:
-            return
 
 
 def _snapshot(store: Tessera, queue: str, landings: str) -> Snapshot[FoundTask]:

@@ -8,6 +8,7 @@ from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import SECOND_US, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.paging import all_pages
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
@@ -58,11 +59,7 @@ def account_pauses(store: Tessera) -> dict[str, int]:
 
     Times are in microseconds since the epoch, and may be in the past.
     """
-    page = store.limits(QUEUE)
-    used = list(page.used)
-    while page.next is not None:
-        page = store.limits(QUEUE, after=page.next)
-        used += page.used
+    used = [usage for page in all_pages(store.limits, QUEUE) for usage in page.used]
     return {
         limit.resource.removeprefix(_PREFIX): instant_us(limit.paused_until)
         for limit in used

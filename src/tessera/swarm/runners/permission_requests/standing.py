@@ -8,12 +8,11 @@ cannot be changed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_pages
 from tessera.library import Tessera
-from tessera.queue.models import Note, Question
+from tessera.queue.models import Question
 from tessera.swarm.runners.approvals import decision_of
 from tessera.swarm.runners.permissions import ALWAYS
 
@@ -25,7 +24,8 @@ def granted(store: Tessera, queue: str | None = None, text: str | None = None) -
     """
     return [
         question
-        for question in _questions(store, queue)
+        for page in all_pages(store.questions, queue=queue, limit=PAGE_MAX)
+        for question in page.questions
         if decision_of(question) == ALWAYS
         and text in (None, question.question)
         and not _is_revoked(store, question)
@@ -54,20 +54,5 @@ def _revocation(question: Question) -> str:
 
 
 def _is_revoked(store: Tessera, question: Question) -> bool:
-    return any(note.text == _revocation(question) for note in _notes(store, question.task_id))
-
-
-def _questions(store: Tessera, queue: str | None) -> Iterator[Question]:
-    page = store.questions(queue=queue, limit=PAGE_MAX)
-    yield from page.questions
-    while page.next is not None:
-        page = store.questions(queue=queue, limit=PAGE_MAX, after=page.next)
-        yield from page.questions
-
-
-def _notes(store: Tessera, task_id: str) -> Iterator[Note]:
-    page = store.notes(task_id, limit=PAGE_MAX)
-    yield from page.notes
-    while page.next is not None:
-        page = store.notes(task_id, limit=PAGE_MAX, after=page.next)
-        yield from page.notes
+    pages = all_pages(store.notes, question.task_id, limit=PAGE_MAX)
+    return any(note.text == _revocation(question) for page in pages for note in page.notes)
