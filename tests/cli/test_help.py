@@ -131,8 +131,8 @@ def test_every_list_is_paged_by_the_same_options() -> None:
     lists = [row for row in SURFACE.values() if {"limit", "after"} <= set(row.ask.__struct_fields__)]
     assert len(lists) > 12
     for row in lists:
-        if row.name in ("topic_messages", "export_entries", "transcript", "steps"):
-            continue  # these print all rows
+        if row.name in ("topic_messages", "export_entries", "transcript", "steps", "group_results"):
+            continue  # their commands read all pages
         options = {
             option: param
             for param in known[f"tessera {row.command.partition(' --')[0]}"].params
