@@ -48,8 +48,7 @@ async def tools_node(state: MessagesState) -> dict:
             text = "The refund was denied."
         else:
             text = await context.step(call["name"], tools[call["name"]], **call["args"])
-        # Give every message an id. LangGraph would add a random one, so a replay would call the model again.
-        results.append(ToolMessage(text, tool_call_id=call["id"], id=call["id"]))
+        results.append(ToolMessage(text, tool_call_id=call["id"]))
     return {"messages": results}
 
 
@@ -61,7 +60,7 @@ graph = builder.compile()  # no checkpointer, because a replay rebuilds the stat
 
 @app.task
 async def support(question: str) -> str:
-    state = await graph.ainvoke({"messages": [HumanMessage(question, id="question")]})
+    state = await graph.ainvoke({"messages": [HumanMessage(question)]})
     return state["messages"][-1].content
 
 

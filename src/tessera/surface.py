@@ -135,7 +135,7 @@ _ROWS: tuple[Row, ...] = (
     Row("limits.queue_limits.limits", "AskLimits", "Limits", "/v1/limits", _QUEUE, "limits show", "GET"),
     Row(
         "limits.queue_limits.define_limit", "DefineLimit", "QueueLimit", "/v1/limits/define", "admin",
-        "limits define",
+        "limits define", idempotent=True,
     ),
     Row(
         "limits.shared_limits.define_shared_limit", "DefineSharedLimit", "SharedLimit",

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from tessera.durable import unwinding
 from tessera.durable.errors import ContinueAsNew, Rerun, Suspended
-from tessera.durable.execution import Execution
+from tessera.durable.execution import EFFECTS, Execution
 from tessera.durable.history import legacy
 from tessera.durable.history.branches import THREAD, Branch, outline
 from tessera.durable.history.calls import Call
@@ -35,6 +35,7 @@ from tessera.worker.outcomes import Failed
 # Threads cannot be observed. They get this long to make a recorded call, before it counts as replaced.
 THREAD_PATIENCE_SECONDS: Final = 5.0
 THREAD_POLL_SECONDS: Final = 0.02
+COLLECTED_FAILURES_MAX: Final = 100  # each is checked at every later call
 
 
 @dataclass
@@ -70,6 +71,7 @@ class Dispatcher:
         self._function = execution.policy.function or function
         if execution.policy.takes_context:  # most other functions have no steps
             self.reader = InputReader(self._function)
+            execution.is_shared = self.reader.is_shared
         self._thread = threading.get_ident()
         self._threads: dict[str, Branch] = {}
         self._explicit: dict[tuple[str, ...], Call] = {}
@@ -146,6 +148,11 @@ class Dispatcher:
                 call.is_cleanup |= unwinding.is_cancelling()
                 for known in filter(None, map(execution.errors.get, map(id, causes(error)))):
                     call.seen |= known[1].bit
+            if execution.collected and call.kind in EFFECTS and outer is None:
+                failures = list(execution.collected.items())[:COLLECTED_FAILURES_MAX]
+                execution.collected = {
+                    entry: each for entry, each in failures if unwinding.is_next_item(each)
+                }
             if call.kind == "sleep" and call.seen & execution.history.setbacks:
                 execution.sleeps.append(call)
             if execution.journal.is_legacy:

@@ -60,6 +60,12 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
         return await calls.waits.suspension(calls.waits.suspended), None
     if interruption is not None and not isinstance(interruption, Rerun):
         return None, interruption
+    if (
+        execution.error is not None
+        and execution.collected
+        and not (interruption or execution.replay.unclaimed)
+    ):
+        _reopen_collected(execution, execution.error)
     error = None if execution.error is None or interruption else _as_reported(execution, execution.error)
     if interruption or (execution.postponed and (error is None or not execution.will_retry(error))):
         _let_failures_stand(execution)
@@ -72,6 +78,12 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
         await _continue(calls, execution.result)
         return AGAIN, None
     return execution.result, None
+
+
+def _reopen_collected(execution: Execution, error: BaseException) -> None:
+    """Allow the retry of a failure that a loop has set aside and raised at its end."""
+    for entry in _entries_behind(execution, error):
+        execution.history.setbacks |= entry.bit if entry in execution.collected else 0
 
 
 def _unexpected_error(execution: Execution) -> BaseException | None:

@@ -61,9 +61,13 @@ class Execution:
         is_open: True once the history is loaded. A function without steps or waits never opens it.
         is_over: True once the function is being unwound.
         needs_cleanup: True if the function tried to start a step or a wait while it was being unwound.
+        is_unordered: True once branches have run in an order that a replay may not repeat.
+        redone: The changes to their inputs that were repeated for steps in threads, by position.
         running: The steps whose functions are running, with their asyncio tasks.
+        is_shared: Tells whether other tasks may use an object too.
         postponed: The setbacks whose clean-up steps were skipped, so that they can be retried first.
         postponed_at: The length of the history when that first happened.
+        collected: The failures after which a loop has only moved on to its next items.
         errors: The exceptions that the function has received from its calls, by id.
     """
 
@@ -80,7 +84,11 @@ class Execution:
         self.labels = {"": self.root}  # the unfinished branches
         self.interruption: BaseException | None = None
         self.is_open = self.is_over = self.needs_cleanup = self.has_run_step = False
+        self.is_unordered = False
+        self.redone: dict[int, Callable[[], None]] = {}
+        self.collected: dict[Entry, BaseException] = {}
         self.running: dict[Call, asyncio.Task[Any] | None] = {}
+        self.is_shared: Callable[[object], bool] = lambda value: False
         self.postponed = self.postponed_at = 0
         self.errors: dict[int, tuple[BaseException, Entry]] = {}
         self.sleeps: list[Call] = []  # those that follow an open setback
@@ -124,7 +132,8 @@ class Execution:
 
     def raising(self, error: BaseException, entry: Entry) -> BaseException:
         """Remember which entry an exception stands for, and return the exception."""
-        self.errors[id(error)] = error, entry
+        self.errors[id(error)], self.collected[entry] = (error, entry), error
+        self.is_unordered |= len(self.labels) > 1  # a retry may withdraw it
         return error
 
     def is_exhausted(self, error: BaseException) -> bool:

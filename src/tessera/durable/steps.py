@@ -15,6 +15,7 @@ from tessera.core.plain_json import InvalidValue
 from tessera.durable import threads, values
 from tessera.durable.dispatch import Dispatcher, Inside, inside
 from tessera.durable.history import entries as events
+from tessera.durable.history.branches import THREAD
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, digest
 from tessera.durable.inputs import Inputs
@@ -54,7 +55,7 @@ class Step(Call):
             message = "a step needs a name: context.step('name', function, *args)"
             self._execution.interrupt(Failed(message, retry=False))
         super().__init__("step", name, inputs or calls.reader.of_step(name, function))
-        self._usage, self._seconds = Usage(), 0.0
+        self._usage, self._seconds, self._was_alone = Usage(), 0.0, True
         calls.place(self, options.key, partial(self._legacy_identity, name))
 
     async def run(self) -> Any:
@@ -66,6 +67,7 @@ class Step(Call):
             await self._replay_cancellation(entry.event)
         task, scheduler = asyncio.current_task(), self._calls.scheduler()
         assert task is not None
+        self._was_alone = scheduler is None or scheduler.is_sequential
         self.cancellations, value, error = task.cancelling(), None, None
         with self._occupying(task):
             try:
@@ -99,7 +101,8 @@ class Step(Call):
             value = self._attempts_blocking()
         except Exception as raised:
             error = raised
-        entry, result = self._record(value, error, was_cancelled=False)
+        with execution.history.lock:
+            entry, result = self._record(value, error, was_cancelled=False)
         execution.journal.flush_directly(execution.worker.store)
         if entry.key in execution.journal.unsent:
             execution.blocking(execution.journal.flush(entry.key))
@@ -127,7 +130,15 @@ class Step(Call):
             execution.interrupt(Failed(message, retry=False))
         try:
             if event.changes:
-                self.inputs.apply(codec.load(*event.changes))
+                redo = partial(self.inputs.apply, codec.load(*event.changes))
+                with execution.history.lock:
+                    redo()
+                    if self.branch.label.startswith(
+                        THREAD
+                    ):  # they replay in any order, but the last one wins
+                        for index in sorted(each for each in execution.redone if each > entry.index):
+                            execution.redone[index]()
+                        execution.redone[entry.index] = redo
         except InvalidValue as error:
             execution.changed(
                 f"what step {self.name!r} changed in its inputs does not fit their type: {error}"
@@ -315,9 +326,18 @@ class Step(Call):
         self._take_output(entry := self._append(events.Returned(call, was_cancelled, changes, types), output))
         return entry, result
 
+    @property
+    def _has_company(self) -> bool:
+        """True if other code may have run beside the step, in an order that a replay may not repeat."""
+        return self.branch.label.startswith(THREAD) or (self._execution.is_unordered and not self._was_alone)
+
     def _changes(self) -> list[Any] | str | None:
         try:
-            return list(codec.dump(changes)[:2]) if (changes := self.inputs.changes()) else None
+            return (
+                list(codec.dump(changes)[:2])
+                if (changes := self.inputs.changes(only_own=self._has_company))
+                else None
+            )
         except InvalidValue as error:
             return error.reason
 

@@ -8,6 +8,7 @@ import linecache
 import sys
 from contextlib import suppress
 from functools import lru_cache
+from traceback import walk_stack
 from types import FrameType
 
 from tessera.worker.children import causes
@@ -43,6 +44,22 @@ def is_guarded(frame: FrameType) -> bool:
     return any(line in body and body.start > first for body, _ in _recoveries(_source_of(frame)))
 
 
+def is_next_item(error: BaseException) -> bool:
+    """Return True if the code that caught `error` has entered the same `try` block again, as in a loop."""
+    if (caught := error.__traceback__) is None or sys.exception() is not None:
+        return False
+    frame = caught.tb_frame
+    body = _guarded_block(frame.f_code.co_filename, caught.tb_lineno)
+    is_running = any(each is frame for each, _ in walk_stack(sys._getframe()))
+    return is_running and frame.f_lineno in body
+
+
+@lru_cache(maxsize=256)
+def _guarded_block(filename: str, line: int) -> range:
+    bodies = (body for body, _ in _recoveries("".join(linecache.getlines(filename))) if line in body)
+    return min(bodies, key=len, default=range(0))
+
+
 def _source_of(frame: FrameType) -> str:
     return "".join(linecache.getlines(frame.f_code.co_filename, frame.f_globals))
 
@@ -69,4 +86,4 @@ def _raises_again(handler: ast.ExceptHandler) -> bool:
     last = handler.body[-1]
     if any(isinstance(node, ast.Return | ast.Break | ast.Continue) for node in ast.walk(handler)):
         return False
-    return isinstance(last, ast.Raise) and (last.exc is None or getattr(last.exc, "id", "") == handler.name)
+    return isinstance(last, ast.Raise) and "retry=False" not in ast.unparse(last)

@@ -25,6 +25,7 @@ class Replay:
 
     Attributes:
         unclaimed: The steps and waits with entries that this run has not reached, oldest first.
+        has_skipped: True once the replay has continued without a recorded call.
         delivered: The position of the entry that the function received last.
     """
 
@@ -33,7 +34,7 @@ class Replay:
         records = sorted(history.inside(outer), key=lambda record: record.index)
         self._missing = deque(record for record in records if record.first)
         self.unclaimed = {record: None for record in self._missing if record.identity.kind != "timer"}
-        self.delivered = -1
+        self.delivered, self.has_skipped = -1, False
         self._claimed: dict[Record, str] = {}  # with the ordinal of the call
         self._reused: dict[tuple[str, str], Record] = {}
         self._index: defaultdict[tuple[str, ...], dict[Record, None]] = defaultdict(dict)
@@ -50,6 +51,7 @@ class Replay:
     def skip_to(self, index: float) -> None:
         """Stop expecting the calls that were recorded before a position. They can still be matched."""
         while self.first_missing() < index:
+            self.has_skipped = True
             self._missing.popleft()
 
     def match(self, call: Call) -> bool:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
+from types import CellType
 from typing import Any, Final
 
 from tessera.durable.inputs import patches
+from tessera.durable.inputs.dataflow import ARGUMENT, written_names
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.snapshot import Node, Snapshot, hash_of, without_defaults
 
@@ -37,6 +39,7 @@ class Surroundings:
     telling: set[str] = field(default_factory=set)
     item: str = ""
     shared: dict[str, bool] = field(default_factory=dict)
+    function: object = None
 
 
 _NOTHING: Final = Surroundings(Lifetimes(None))
@@ -70,14 +73,28 @@ class Inputs:
         snapshot = Snapshot(value)
         return cls({"the input": snapshot.outline}, Surroundings(_NOTHING.lifetimes, {"the input": snapshot}))
 
-    def changes(self) -> list[Any] | None:
-        """Return what has changed in the inputs since the call, for `apply`, or None if nothing has."""
+    def changes(self, *, only_own: bool = False) -> list[Any] | None:
+        """Return what has changed in the inputs since the call, for `apply`, or None if nothing has.
+
+        With `only_own`, leave out what the step's code cannot have changed. Another branch has then made the
+        change, and will make it again on a replay.
+        """
         around, found = self._around, []
         seen: set[int] = set()
         for label, snapshot in around.watched.items():
             found += [[label, *patch] for patch in patches.find(snapshot, around.lifetimes, seen)]
         self._changed = {patch[0] for patch in found}
+        if found and only_own:
+            classes = [type(each) for seen in around.watched.values() for each in (seen.value, *seen.objects)]
+            written = written_names(around.function, classes, around.lifetimes.package)
+            found = [patch for patch in found if not written.isdisjoint(self._names_of(*patch[:4]))]
         return [self.exact, *found] if found else None
+
+    def _names_of(self, label: str, path: list[Any], operation: str, key: Any) -> list[str]:
+        """Return the names of which code must use at least one to make a change."""
+        is_container = isinstance(self._around.watched[label].value, Collection | CellType)
+        names = [ARGUMENT, label.strip("*'") if is_container else None, *path, key]
+        return [name for name in names if isinstance(name, str)]
 
     def apply(self, changes: Sequence[Any]) -> None:
         """Make the changes that the recorded call made to its inputs."""

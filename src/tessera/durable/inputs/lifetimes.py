@@ -23,14 +23,6 @@ from tessera.durable.inputs.objects import SCALARS, attributes_of, cells_of, is_
 QUICK_SEARCH_OBJECTS_MAX: Final = 200
 FULL_SEARCH_OBJECTS_MAX: Final = 200_000
 _WRAPPERS: Final = (CellType, MethodType, partial, type(lru_cache(len)))
-_SOURCES: Final = {
-    *("time", "time_ns", "monotonic", "perf_counter", "now", "utcnow", "today", "uuid4", "token_hex"),
-    *("mkdtemp", "TemporaryDirectory", "getpid", "gethostname", "attempts", "failures", "task_id"),
-}
-_CONVERSIONS: Final = {
-    *("datetime", "date", "timezone", "utc", "UTC", "uuid", "secrets", "tempfile", "os", "socket"),
-    *("variable context", "variable ctx", "lease", "str", "int", "hex", "isoformat", "strftime", "Path"),
-}
 
 
 class Lifetimes:
@@ -118,26 +110,6 @@ def names_in(code: CodeType) -> Names:
         elif not operation.startswith(("UNPACK_", "EXTENDED_ARG")):
             loop = range(instruction.offset, name) if operation == "FOR_ITER" else None
     return names
-
-
-@lru_cache(maxsize=1024)
-def incidental_variables(code: CodeType) -> set[str]:
-    """Return the captured variables that hold only the time, a new id or the like, as `now = time()` does.
-
-    They differ on every run, and say nothing about which call a step is.
-    """
-    loaded: set[str] = set()
-    stores: dict[str, bool] = dict.fromkeys(code.co_varnames, False)
-    for instruction in dis.get_instructions(code):
-        operation, name = instruction.opname, str(instruction.argval)
-        if operation.startswith(("STORE_", "POP_", "FOR_ITER")):
-            is_incidental = bool(loaded & _SOURCES) and loaded <= _SOURCES | _CONVERSIONS
-            stores[name], loaded = stores.get(name, True) and is_incidental, set()
-        if operation in ("LOAD_GLOBAL", "LOAD_ATTR", "LOAD_METHOD"):
-            loaded.add(name)
-        elif "LOAD_FAST" in operation or operation == "LOAD_DEREF":
-            loaded.add(f"variable {name}")
-    return {name for name in code.co_cellvars if stores.get(name)}
 
 
 def run_frames() -> list[FrameType]:

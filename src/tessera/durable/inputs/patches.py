@@ -36,7 +36,8 @@ def find(snapshot: Snapshot, lifetimes: Lifetimes, seen: set[int]) -> Iterator[l
         is_object = isinstance(old, dict) and not isinstance(value, dict | CellType)
         may_be_client = in_object or (is_object and (bool(snapshot.objects) or fields_of(value) is None))
         for change in _changes(value, old):
-            if not (may_be_client and _is_internal(path, change, lifetimes)):
+            is_cached = change[0] == "set" and hasattr(type(change[-1]), "close")  # such as a connection
+            if not ((may_be_client or is_cached) and _is_internal(path, change, lifetimes)):
                 yield [path, *change]
         if isinstance(old, dict | list | tuple):
             members = old.items() if isinstance(old, dict) else enumerate(old)

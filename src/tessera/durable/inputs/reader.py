@@ -15,10 +15,10 @@ from types import BuiltinMethodType, FrameType, FunctionType, MethodType, Method
 from typing import Any, Final
 
 from tessera.durable.inputs.comparison import Inputs, Surroundings
+from tessera.durable.inputs.dataflow import MEASUREMENT, incidental_variables
 from tessera.durable.inputs.lifetimes import (
     Lifetimes,
     encloses,
-    incidental_variables,
     loop_items,
     names_in,
     run_frames,
@@ -42,6 +42,10 @@ class InputReader:
         self._lifetimes = Lifetimes(task_function)
         self._first_calls: dict[tuple[str, str], tuple[dict[str, Any], dict[str, str], set[str]]] = {}
         self._first_uses: dict[int, tuple[int, Snapshot]] = {}
+
+    def is_shared(self, value: object) -> bool:
+        """Return True if an object outlives the run, so that other tasks may use it too."""
+        return id(value) in self._lifetimes.older
 
     def of_step(self, name: str, function: partial[Any]) -> Inputs:
         """Return the inputs of a step. The code that calls the step must be on the stack."""
@@ -92,7 +96,7 @@ class _Call:
     """Builds the `Surroundings` of one step."""
 
     def __init__(self, lifetimes: Lifetimes, function: object) -> None:
-        self.around = Surroundings(lifetimes)
+        self.around = Surroundings(lifetimes, function=function)
         self.owners: dict[str, Any] = {}  # the objects and closure cells that have traits
         self._soft: dict[str, Any] = {}
         self._lifetimes, self._functions = lifetimes, [function]
@@ -144,7 +148,10 @@ class _Call:
         for name, cell in cells_of(function).items():
             owners = [scope for scope in outer if name in scope.co_cellvars]
             is_constant = bool(owners) and name not in names_in(code).assigned
-            if is_constant and all(name in incidental_variables(scope) for scope in owners):
+            is_incidental = is_constant and all(name in incidental_variables(scope) for scope in owners)
+            if is_incidental or (is_constant and MEASUREMENT.search(name)):  # not compared, but it can change
+                for value in gc.get_referents(cell):
+                    self._watch(self._unused(name), value)
                 continue
             if is_near_task and id(cell) in older:
                 continue

@@ -21,6 +21,7 @@ from typing import Any, Final
 from msgspec import Raw, msgpack
 
 from tessera.core.plain_json import InvalidValue, fields_of, plain_json
+from tessera.durable.inputs.dataflow import MEASUREMENT
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.objects import (
     CREDENTIAL,
@@ -184,6 +185,10 @@ class Snapshot:
 
     def _read_record(self, value: Any, fields: dict[str, Any], is_explicit: bool) -> Node:
         self.before[id(value)] = members = members_of(value)
+        if not is_explicit:
+            fields = {name: item for name, item in fields.items() if not MEASUREMENT.search(name)}
+        if type(value).__module__.startswith("langchain_core.messages"):  # LangGraph generates their ids
+            fields = {name: item for name, item in fields.items() if name != "id"}
         for name in members.keys() - fields.keys():  # private attributes can be changed, but are not compared
             self._read(members[name], False)
         return self._node(

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import re
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from enum import Enum, auto
 from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 from typing import Any, Final
@@ -36,7 +36,9 @@ class Awaited(Enum):
     EXTERNAL = auto()
 
 
-def awaited_by(task: asyncio.Task[Any], branches: Container[object]) -> Awaited:
+def awaited_by(
+    task: asyncio.Task[Any], branches: Container[object], is_shared: Callable[[object], bool]
+) -> Awaited:
     """Classify what `task` waits for. `branches` has the asyncio tasks of the same task function."""
     future = getattr(task, "_fut_waiter", None)
     if isinstance(future, asyncio.Task):
@@ -51,7 +53,8 @@ def awaited_by(task: asyncio.Task[Any], branches: Container[object]) -> Awaited:
         return Awaited.EXTERNAL
     if primitive is None:
         return Awaited.BRANCH if _COORDINATION.match(name) else Awaited.EXTERNAL
-    if frames and any(value is primitive for value in list(frames[-1].f_globals.values())):
+    globals_ = list(frames[-1].f_globals.values()) if frames else []
+    if is_shared(primitive) or any(value is primitive for value in globals_):
         return Awaited.EXTERNAL  # other tasks share it
     return Awaited.LOCK if isinstance(primitive, asyncio.Lock | asyncio.Semaphore) else Awaited.BRANCH
 

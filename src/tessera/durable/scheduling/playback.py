@@ -54,6 +54,8 @@ class Playback:
             heapq.heappop(recorded)
         if not (recorded or self._held or turns.timers):
             return False
+        if self._replay.has_skipped and self._search(is_final=False):  # a skipped call may have come late
+            return True
         limit = recorded[0][0] if recorded else math.inf
         is_stalled = self._replay.first_missing() < limit or (self._held and not recorded)
         if is_stalled and self._resolve_stall(limit):

@@ -63,7 +63,11 @@ class Branches:
 
     def delayed(self, waiting: Container[Task]) -> dict[Task, Awaited]:
         """Return the tasks that wait for a lock or the outside world, apart from those in `waiting`."""
-        states = {task: awaited_by(task, self.by_task) for task in self.by_task if task not in waiting}
+        states = {
+            task: awaited_by(task, self.by_task, self._execution.is_shared)
+            for task in self.by_task
+            if task not in waiting
+        }
         states |= {task: Awaited.EXTERNAL for task in self.jobs.values() if task in states}
         return {task: state for task, state in states.items() if state is not Awaited.BRANCH}
 

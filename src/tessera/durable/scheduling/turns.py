@@ -35,7 +35,7 @@ class Turns:
         self.requests: dict[str, Task] = {}
         self.is_closed = False
         self._execution, self._advance = execution, advance
-        self._is_moving = self._is_checking = False
+        self._is_moving = self._is_checking = self._is_advancing = False
         self.cause = 0
         self._reminder: asyncio.TimerHandle | None = None
 
@@ -43,6 +43,8 @@ class Turns:
         """Note a callback of the function. A branch that it wakes is influenced by whatever led to it."""
         if isinstance(owner, asyncio.Task):
             branch, waker = self.branches.of(owner), self.branches.running()
+            is_from_outside = waker is None and not (self.cause or self._is_advancing)
+            self._execution.is_unordered |= is_from_outside and len(self.branches.by_task) > 1
             if not by_lock:  # a lock passes on no data
                 branch.seen |= self.cause if waker is None else waker.seen
         if self._is_checking:
@@ -122,4 +124,6 @@ class Turns:
             self.loop.call_soon(self._check, spins + 1, context=self.context)
             return
         self._is_checking, self.cause = False, 0
+        self._is_advancing = True
         self._advance()
+        self._is_advancing = False

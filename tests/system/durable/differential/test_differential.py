@@ -15,7 +15,7 @@ from tests.system.durable.differential.oracle import difference
 from tests.system.durable.differential.programs import Program
 
 # Seeds with rare combinations, such as a timeout that ties with a result, or a failure under a semaphore.
-RARE = [160, 171, 252, 353, 501, 552, 929, 957, 1147, 1444, 1675, 1704, 2362, 3554, 4280, 4824, 4991]
+RARE = [160, 171, 252, 353, 501, 552, 751, 929, 957, 1147, 1444, 1675, 1704, 2362, 3554, 4280, 4824, 4991]
 SEEDS = range(5000) if LONG else [*range(150), *RARE]
 if "TESSERA_SEED" in os.environ:
     SEEDS = [int(os.environ["TESSERA_SEED"])]
