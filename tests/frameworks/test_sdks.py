@@ -28,7 +28,8 @@ def work(path, handles):
         path,
         *(each.task_id for each in handles.values()),
     ]
-    worker = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=240)
+    # The first run compiles the four SDKs, while the other tests take most of the CPU.
+    worker = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=1_200)
     assert worker.returncode == 0, worker.stderr
     assert "outside request" not in worker.stderr
 

@@ -62,9 +62,10 @@ def written_names(function: object, classes: Iterable[type], package: str) -> se
 
     This follows the application's functions that the step names, and such methods of `classes`.
     """
-    classes, functions = set(classes), [underlying(function) if callable(function) else function]
-    if not isinstance(functions[0], FunctionType) or not is_own_module(functions[0].__module__, package):
+    inner = underlying(function) if callable(function) else None
+    if not isinstance(inner, FunctionType) or not is_own_module(inner.__module__, package):
         return {ARGUMENT}
+    classes, functions = set(classes), [inner]
     written: set[str] = set()
     for each in functions:  # the list grows
         used = names_in(each.__code__).used
