@@ -399,13 +399,14 @@ for no key update of t skip locked;
 -- name: awaiting
 -- row: HeldBack
 -- List the tasks waiting for those in `serials` (a JSON array), with the number of children and dependencies that
--- each has among them. The offset stops the planner from scanning all waiting tasks.
+-- each has among them. The offsets stop the planner from scanning all children or all waiting tasks.
 select w.serial, sum(w.children)::bigint as children, sum(w.dependencies)::bigint as dependencies,
   (select count(*) from task_waits s where s.serial = w.serial and s.suspended_attempt = t.attempts and t.state = 2)
     as is_suspended
 from (
   select t.parent as serial, 1 as children, 0 as dependencies
-  from json_array_elements_text(cast(:serials as json)) j (value) join tasks t on t.serial = j.value::bigint
+  from json_array_elements_text(cast(:serials as json)) j (value)
+    join lateral (select parent from tasks where serial = j.value::bigint offset 0) t on true
   where t.parent is not null
   union all
   select d.dependent, d.is_child, 1 - d.is_child

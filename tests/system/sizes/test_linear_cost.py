@@ -113,5 +113,8 @@ def test_a_wait_costs_the_same_among_many(url: str, world: World, act: Callable[
             update(questions=[{"key": key, "text": "?"} for key in names])
             children = [{"task_id": each, "brief": {}, "group": "g"} for each in names if act is one_child]
             update(children=children, groups=["g"], questions=[], suspend=True)
+        if url.startswith("postgres") and not costs:  # the larger case then meets outdated statistics
+            with psycopg.connect(url, autocommit=True) as connection:
+                connection.execute("analyze")
         costs.append(cost_of(url, world, partial(act, name), None))
     assert 0 < costs[1] < 2 * costs[0]
