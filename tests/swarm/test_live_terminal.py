@@ -67,7 +67,12 @@ def test_a_confined_program_has_a_working_terminal_and_dies_with_it(project, scr
             assert launcher.run(["test", "-e", str(terminal.socket)], timeout=60).code == 1
 
             pane = psutil.Process(terminal.pid)
-            (daemon,) = [process for process in pane.children(recursive=True) if process.name() == "codex"]
+            children = pane.children(recursive=True)  # some are about to exit
+            (daemon,) = [
+                each
+                for each in psutil.process_iter(["name"])
+                if each.info["name"] == "codex" and each in children
+            ]
             assert daemon not in running_programs.processes("codex")  # the wake service would execute it
             assert not any("dummy" in str(process.cmdline()) for process in (pane, *daemon.parents()[:3]))
             assert not terminal.socket.with_name("start").exists()

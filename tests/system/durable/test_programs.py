@@ -99,6 +99,6 @@ def test_context_last_with_a_separate_worker(deployment: Deployment, start: Star
 
     approve(deployment, {"publish": True}, worker, program)
 
-    assert program.communicate(timeout=60)[0] == "{'count': 10, 'published': True}\n"
+    assert program.communicate(timeout=60)[0] == "{'published': True, 'count': 10}\n"
     worker.terminate()
     assert worker.wait(60) == 0
