@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from types import GenericAlias, ModuleType, SimpleNamespace
+from types import FunctionType, GenericAlias, ModuleType, SimpleNamespace
 from typing import Any, Final, get_args, get_origin
 from weakref import WeakValueDictionary
 
@@ -90,6 +90,8 @@ def closure_of(function: Any) -> dict[str, Any]:
 
 def underlying(function: Callable[..., Any]) -> Any:
     """Return the function or class behind partials, bound methods, decorators and callable objects."""
+    if type(function) is FunctionType and not vars(function):
+        return function
     inner: Any = inspect.unwrap(function)
     if isinstance(inner, partial):
         return underlying(inner.func)

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from concurrent.futures import wait
 from contextlib import contextmanager
 from functools import partial
+from types import FunctionType
 from typing import Any, Final
 
 from tessera.core.limits import SECOND_US
@@ -154,7 +155,7 @@ class Step(Call):
         raise execution.raising(rebuild_error(entry.output), entry)
 
     def _restore(self, entry: Entry, types: Any) -> Any:
-        hint, output = values.return_hint(self._function), self._take_output(entry)
+        hint, output = values.return_hint(self._function.func), self._take_output(entry)
         if entry.is_legacy:
             return values.from_json(output, values.resolve(types["type"]) if "type" in types else hint)
         return codec.load(output, types, hint)
@@ -317,7 +318,7 @@ class Step(Call):
             return self._append(failure, describe_error(error), error), None
         self._usage.complete_from(value)
         try:
-            output, types, result = codec.dump(value, values.return_hint(self._function))
+            output, types, result = codec.dump(value, values.return_hint(self._function.func))
         except InvalidValue as invalid:
             self._append(events.Retried(call), None, invalid)
             execution.interrupt(
@@ -356,5 +357,7 @@ class Step(Call):
 
 
 async def _called(function: partial[Any]) -> Any:
+    if type(function.func) is FunctionType and function.func.__code__.co_flags & inspect.CO_COROUTINE:
+        return await function()
     value = function() if is_async(inspect.unwrap(function.func)) else await threads.from_thread(function)
     return await value if inspect.isawaitable(value) else value

@@ -164,7 +164,9 @@ def _hasher(classes: Sequence[Sequence[str]]) -> Callable[[Any], str]:
     """Return a hash function for outlines that ignores defaulted fields which `classes` did not have."""
 
     def view(node: Node) -> Any:
-        known = _recorded_fields(classes, node.name, frozenset(node.fields)) if node.defaulted else ()
+        if not node.defaulted:
+            return without_defaults(node)
+        known = _recorded_fields(classes, node.name, frozenset(node.fields))
         return without_defaults(node) | {name: node.fields[name] for name in known}
 
     return lambda outline: hash_of(outline, view)[:HASH_CHARS]

@@ -66,7 +66,7 @@ class InputReader:
         for label, snapshot in call.around.watched.items():
             if snapshot.before or snapshot.plain:
                 branch, first = self._first_use(snapshot)
-                if branch != _branch():
+                if first is not snapshot and branch != _branch():
                     call.around.shared[label] = hash_of(first.outline) != hash_of(snapshot.outline)
         if call.around.traits:
             self._compare_with_first((name, inputs.digest), call)

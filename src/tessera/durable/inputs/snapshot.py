@@ -239,7 +239,9 @@ def _text(value: object) -> str:
 def without_defaults(node: Node) -> Any:
     """A view for `hash_of` without class names, fields at their default, and objects that are not data."""
     omitted = node.fields if node.defaulted is None else node.defaulted
-    return {name: item for name, item in node.fields.items() if name not in omitted}
+    return (
+        {name: item for name, item in node.fields.items() if name not in omitted} if omitted else node.fields
+    )
 
 
 def _order(outline: Any) -> tuple[str, str]:
