@@ -1,6 +1,7 @@
 """Which steps run again after a retry, a wait or a change of code, and what they return."""
 
 import asyncio
+import inspect
 import sys
 from collections import Counter
 from contextlib import suppress
@@ -55,7 +56,7 @@ class Attempts:
         def in_thread(lease, context):
             return run_sync(function, context, Policy(**options))
 
-        worker.handles("k")(on_loop if asyncio.iscoroutinefunction(function) else in_thread)
+        worker.handles("k")(on_loop if inspect.iscoroutinefunction(function) else in_thread)
         assert worker.run_once() is not None
         return self.store.task(self.task_id)
 

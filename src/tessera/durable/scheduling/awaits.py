@@ -62,7 +62,7 @@ def awaited_by(
 def passes_errors_on(task: asyncio.Task[Any]) -> bool:
     """Return True if `task` awaits other tasks in such a way that their exceptions reach it."""
     future, frames = getattr(task, "_fut_waiter", None), list(frames_of(task.get_coro()))
-    is_in_group = bool(frames) and frames[-1].f_code.co_name in ("__aexit__", "wait_for")
+    is_in_group = bool(frames) and frames[-1].f_code.co_name in ("__aexit__", "_aexit", "wait_for")
     return isinstance(future, asyncio.Task) or hasattr(future, "_children") or is_in_group
 
 
