@@ -10,7 +10,7 @@ import pytest
 
 from tessera.library import Tessera
 from tessera.plans import reading, storing, tasks
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
 from tests.cli.conftest import Cli
 
 

@@ -13,14 +13,14 @@ import tessera
 from tessera.core.errors import Forbidden
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config, poller
-from tessera.swarm.dependencies import resolution
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.forges.model import Comment, ForgeUnavailable, Issue
 from tessera.swarm.issues import source, text
 from tessera.swarm.issues.source import IssueSource
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import Returned
 from tessera.swarm.pull_requests import texts
-from tessera.swarm.runners.work import Returned
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import reported, summary
 from tessera.swarm.supervisor.advice import Advice

@@ -12,11 +12,11 @@ from tessera.library import Tessera
 from tessera.reviews import diffs, questions
 from tessera.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
 from tessera.swarm.dependencies.blocked import answer_schema
-from tessera.swarm.landing import outcomes
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.pull_requests import state as pull_requests
-from tessera.swarm.pull_requests.record import Record
-from tessera.swarm.runners.work import Returned
+from tessera.swarm.lifecycle import outcomes
+from tessera.swarm.lifecycle import pull_request_state as pull_requests
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.record import Record
+from tessera.swarm.lifecycle.work import Returned
 from tessera.user_tasks.work import work_in
 
 AGENTS = (("claude", "claude-sonnet-4-5"), ("codex", "gpt-5-codex"), ("claude", "claude-opus-4-5"))

@@ -14,10 +14,10 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.timestamps import instant_us
 from tessera.swarm import config
-from tessera.swarm.dependencies import resolution
 from tessera.swarm.forges.connect import open_forge
-from tessera.swarm.landing.lander import create_worker
-from tessera.swarm.pull_requests.state import link_of
+from tessera.swarm.lander import create_worker
+from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
 from tests.forges.team import Json, Team

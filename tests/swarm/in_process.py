@@ -13,7 +13,7 @@ from tessera.cli.main import main
 from tessera.cli.workers.reporter import TerminalReporter
 from tessera.swarm.config import Agents
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.workers import agent_worker
+from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker import Worker
 from tests.swarm.project import Project
 

@@ -15,7 +15,7 @@ from typing import Any
 from tessera.swarm import blockers
 from tessera.swarm.attestation import archive
 from tessera.swarm.config import Landing, Provenance
-from tessera.swarm.landing.lander import create_worker
+from tessera.swarm.lander import create_worker
 from tessera.swarm.spec import WorkerSpec
 from tests.swarm.project import Project
 from tests.system.agents.waiting import until

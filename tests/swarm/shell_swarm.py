@@ -11,10 +11,9 @@ from unittest import mock
 
 import msgspec
 
-from tessera.swarm import blockers
-from tessera.swarm.landing import lander
+from tessera.swarm import blockers, lander
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.workers import agent_worker
+from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker import Worker
 from tessera.worker.attempt import Handler
 from tessera.worker.reports import Log, Report

@@ -7,8 +7,8 @@ from unittest import mock
 
 import pytest
 
+from tessera.swarm.permissions.rules import Request, Rules
 from tessera.swarm.runners.command import ShellCommandHandler
-from tessera.swarm.runners.permissions import Request, Rules
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tessera.queue.models import Question
 from tessera.swarm.config import Agents, Sandbox
-from tessera.swarm.runners.permissions import Request
+from tessera.swarm.permissions.rules import Request
 from tessera.swarm.supervisor.progress import OpenQuestions
 from tests.swarm.in_process import draining, invoke, worker_for
 from tests.swarm.project import AGENT, Project

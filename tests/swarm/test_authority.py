@@ -18,9 +18,9 @@ from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.swarm import config
 from tessera.swarm.config import Agents
+from tessera.swarm.permissions.rules import ANSWER_SCHEMA, Request
 from tessera.swarm.runners import agent_limits
 from tessera.swarm.runners.approvals import Approvals
-from tessera.swarm.runners.permissions import ANSWER_SCHEMA, Request
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.testing import World

@@ -10,9 +10,10 @@ import tessera
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.plans import JOIN_KIND
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.dependencies.gate import Gate
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.supervisor import drain, summary, task_status
+from tessera.swarm.lifecycle import task_status
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.runners.dependency_gate import Gate
+from tessera.swarm.supervisor import drain, summary
 from tessera.swarm.supervisor.advice import Advice
 from tessera.testing import World
 from tessera.worker import Worker

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tessera.swarm.dependencies import resolution
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.lifecycle import resolution
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import QUEUES, Swarm
 

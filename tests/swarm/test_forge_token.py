@@ -12,8 +12,8 @@ from tessera.core.runtime import real_runtime
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.processes.launcher import Launcher
 from tessera.swarm.runners.live.terminal import Terminal
-from tessera.swarm.workspace.launcher import Launcher
 from tests.forges.serving import Server
 from tests.support.waiting import until
 from tests.swarm.cli_runner import InProcess

@@ -14,7 +14,7 @@ from tessera.swarm import config
 from tessera.swarm.git import mirror
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.workspace import strays
+from tessera.swarm.processes import strays
 from tessera.swarm.workspace.workspaces import Workspaces
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm

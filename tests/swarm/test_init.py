@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from tessera.cli.main import main
 from tessera.swarm import config
-from tessera.swarm.runners.permissions import Request, Rules
+from tessera.swarm.permissions.rules import Request, Rules
 from tessera.swarm.sandbox.landlock import Landlock
 from tests.swarm.project import IDENTITY
 

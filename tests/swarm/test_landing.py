@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tessera.swarm import blockers
-from tessera.swarm.landing import tasks
+from tessera.swarm.lifecycle import tasks
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import Unavailable
-from tessera.swarm.landing import tasks
+from tessera.swarm.lifecycle import tasks
 from tests.swarm.landings import (
     LANDINGS,
     QUEUE,

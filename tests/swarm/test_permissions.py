@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
+from tessera.swarm.permissions.rules import Request, Rules
+from tessera.swarm.permissions.tool_calls import ToolCall
 from tessera.swarm.runners.acp_sdk import acp
 from tessera.swarm.runners.live import claude_hook
-from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
-from tessera.swarm.runners.permissions import Request, Rules
 
 RULES = Rules(["execute make *", "execute python3 -m pytest *", "execute git commit *", "edit /srv/ok/*"])
 ORDINARY = [

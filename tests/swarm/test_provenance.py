@@ -22,6 +22,7 @@ from tessera.swarm.attestation.verification import verify
 from tessera.swarm.config import Landing
 from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.state_directory import signing_directory
 from tessera.swarm.landing.destinations import Destination
 from tests.swarm import landings
 from tests.swarm.cli_runner import InProcess, advice_in
@@ -93,7 +94,7 @@ def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origi
         "check": {"name": "test -e README", "result": "passed", "commit": commit},
     }
     assert project.branches() == ["main"]
-    private = keys.directory() / "private-key"
+    private = signing_directory() / "private-key"
     assert private.stat().st_mode & 0o777 == 0o600
     key = cli.run("signing-key").strip()
     assert json.loads(cli.run("signing-key", "--rotate", "--json"))["public_key"] != key
@@ -219,7 +220,7 @@ def test_failures_are_retried(project: Project, tmp_path: Path, monkeypatch: pyt
     remote = landings.SharedRemote(project, tmp_path)
     hook = remote.hook("update", f'test "$1" != refs/heads/{archive.BRANCH}')
     keys.secret()
-    (keys.directory() / "private-key").write_text("damaged-secret")
+    (signing_directory() / "private-key").write_text("damaged-secret")
     landings.finish(project, {"a": {"a.txt": "one"}})
     with landings.lander(project, publish=True, push="origin", batch=1) as messages:
         until(lambda: project.store.task("land:a").state == "done", "the landing")
@@ -286,10 +287,10 @@ def test_key_is_hidden_from_the_sandbox(project: Project, swarm: Swarm, tmp_path
     seen.mkdir()
 
     def probe(name: str) -> str:
-        return f"(cat {keys.directory()}/private-key; env) > {seen}/{name} 2>&1"
+        return f"(cat {signing_directory()}/private-key; env) > {seen}/{name} 2>&1"
 
     swarm.sandbox = {
-        "read": [str(tmp_path), str(keys.directory())],
+        "read": [str(tmp_path), str(signing_directory())],
         "write": [str(seen), str(tmp_path / "scripts")],
     }
     swarm.workspace = {"setup": probe("setup")}

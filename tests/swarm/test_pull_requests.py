@@ -18,7 +18,7 @@ from tessera.swarm import config
 from tessera.swarm.attestation.verification import verify
 from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.issues.origin import ORIGIN
+from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.branch import Branches
 from tessera.swarm.supervisor import leftovers, reported, summary

@@ -13,8 +13,8 @@ import pytest
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.redaction import MARK, Redactor
 from tessera.swarm.config import Forge, Workspace
+from tessera.swarm.processes import known_secrets
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.transcript import known_secrets
 from tessera.swarm.transcript.recorder import Recorder
 from tessera.swarm.transcript.text_buffer import KEPT_CHARS, WINDOW_CHARS, TextBuffer
 

@@ -13,8 +13,9 @@ import pytest
 import tessera
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.reviews.verdicts import Review, review_in
+from tessera.swarm.lifecycle import task_status
 from tessera.swarm.review import stage
-from tessera.swarm.supervisor import summary, task_status
+from tessera.swarm.supervisor import summary
 from tessera.swarm.supervisor.advice import Advice
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.landings import LANDINGS, files, finish, outcome, predicates

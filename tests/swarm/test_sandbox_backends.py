@@ -11,11 +11,11 @@ import pytest
 from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
+from tessera.swarm.processes import strays
 from tessera.swarm.sandbox import policy, toolchains
 from tessera.swarm.sandbox.landlock_entry import kernel
 from tessera.swarm.sandbox.policy import Mode, Policy
 from tessera.swarm.sandbox.sandbox import Sandbox
-from tessera.swarm.workspace import strays
 from tests.support.waiting import until
 from tests.swarm.sandbox_scenario import is_unlocked
 

@@ -18,10 +18,10 @@ import pytest
 import trustme
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm import config
+from tessera.swarm import config, hosts
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.sandbox import entry, hosts, outbound, proxy, relay
-from tessera.swarm.sandbox.hosts import AllowList, Endpoint
+from tessera.swarm.hosts import AllowList, Endpoint
+from tessera.swarm.sandbox import entry, outbound, proxy, relay
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace.workspaces import Workspaces

@@ -7,7 +7,7 @@ import sys
 
 _LOAD = """
 import sys
-import tessera.swarm.supervisor.worker_process, tessera.swarm.landing.lander, tessera.swarm.workers
+import tessera.swarm.supervisor.worker_process, tessera.swarm.lander, tessera.swarm.supervisor.workers
 slow = {"acp", "httpx", "markdown_it", "pydantic", "rich"}.intersection(sys.modules)
 assert not slow, slow
 

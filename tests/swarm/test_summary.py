@@ -13,9 +13,10 @@ import pytest
 import tessera
 from tessera.swarm import blockers
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import task_status
+from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.supervisor import drain, leftovers, summary, task_status
+from tessera.swarm.supervisor import drain, leftovers, summary
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.progress import OpenQuestions, TaskProgress

@@ -21,8 +21,8 @@ from tessera.swarm import blockers
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.workspace import ports, strays
-from tessera.swarm.workspace.launcher import OUTPUT_BYTES_MAX
+from tessera.swarm.processes import ports, strays
+from tessera.swarm.processes.launcher import OUTPUT_BYTES_MAX
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
 from tessera.wake.processes import started
 from tessera.worker import Stopped

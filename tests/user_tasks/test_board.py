@@ -10,7 +10,7 @@ from tessera.access.grants import OWNER
 from tessera.library import Tessera
 from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
-from tessera.swarm.supervisor import task_status
+from tessera.swarm.lifecycle import task_status
 from tessera.testing import World
 from tessera.user_tasks import cards, details, loading, problems
 from tessera.user_tasks.names import AWAITS_REVIEWER, JOIN_KIND

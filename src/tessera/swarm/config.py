@@ -17,9 +17,9 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
 from tessera.core.text_decoding import decoded
 from tessera.core.toml_documents import parse_toml
-from tessera.swarm.forges.address import Address
-from tessera.swarm.runners.permissions import Rules
-from tessera.swarm.sandbox import hosts
+from tessera.swarm import hosts
+from tessera.swarm.forge_address import Address
+from tessera.swarm.permissions.rules import Rules
 
 FILE: Final = "swarm.toml"
 DEFAULT_QUEUE: Final = "tasks"
@@ -239,6 +239,8 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
             missing is only a warning. `tessera init` writes `true`.
         max_file_mb: Reject files that grow beyond this many megabytes. `tessera init` writes 10.
         tick: Tick a merged task's checkbox in its Markdown plan. This cannot be combined with pull requests.
+        gates: Hold back changes that weaken the check, or that add secrets or dependency directories.
+            `tessera init` writes `true`. If unset, the gates are off and `tessera up` prints a notice.
     """
 
     check: str | None = None
@@ -253,6 +255,7 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
     hooks: bool | None = None
     max_file_mb: PositiveFloat = 25
     tick: bool = False
+    gates: bool | None = None
 
     def __post_init__(self) -> None:
         if self.force and self.push is None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.child_process import ChildProcess
-from tessera.swarm.workspace.launcher import Command
+from tessera.swarm.processes.launcher import Command
 from tessera.wake.run_terminal import READ_BYTES, raw_terminal
 
 POLL_SECONDS: Final = 0.1

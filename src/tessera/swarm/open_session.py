@@ -28,10 +28,11 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
+from tessera.swarm.processes import strays
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.live import listing
 from tessera.swarm.runners.live.terminal import TMUX_VARIABLES
-from tessera.swarm.workspace import agent_settings, strays
+from tessera.swarm.workspace import agent_settings
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

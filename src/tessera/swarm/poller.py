@@ -26,7 +26,7 @@ from tessera.library import Tessera
 from tessera.queue.models import Counts, Lease
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
 from tessera.swarm.issues.source import IssueSource
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
 from tessera.worker import Context, Stopped, Worker

@@ -16,7 +16,7 @@ import tessera
 from tessera.core.runtime import real_runtime
 from tessera.core.settings import from_environ
 from tessera.service.pages.routes import PageRoute, Pages
-from tessera.swarm.pull_requests.state import Awaited
+from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tests.service.pages.ui_client import UiClient
 from tests.service.running import serving
 from tests.support.swarm_store import SampleSwarm

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.cli.main import main
-from tessera.swarm.pull_requests.state import Awaited
+from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import RunningService
 from tests.support.swarm_store import SampleSwarm, fill

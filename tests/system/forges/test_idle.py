@@ -14,13 +14,13 @@ import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
-from tessera.swarm import config
+from tessera.swarm import config, lander
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.issues.source import IssueSource
-from tessera.swarm.landing import lander, turns
+from tessera.swarm.landing import turns
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.workers import agent_worker
+from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker import Worker
 from tests.forges.github.server import HOURLY_LIMIT
 from tests.forges.github.team import GitHubTeam

@@ -179,7 +179,7 @@ def always(store: Tessera, emit: Any, queue: str | None) -> None:
     Example:
       tessera questions always
     """
-    from tessera.swarm.runners.permission_requests import standing
+    from tessera.swarm.runners import standing_permissions as standing
 
     emit(models.Questions(standing.granted(store, queue), None))
 
@@ -199,7 +199,7 @@ def revoke(store: Tessera, emit: Any, question_id: str) -> None:
       tessera questions revoke q_0198c2
     """
     from tessera.cli.handover.views import Revocation
-    from tessera.swarm.runners.permission_requests import standing
+    from tessera.swarm.runners import standing_permissions as standing
 
     revoked = standing.revoke(store, question_id)
     emit(Revocation(question_id, bool(revoked)), models.Questions(revoked, None))

@@ -12,6 +12,7 @@ import click
 
 from tessera.cli.common import options
 from tessera.core.safe_text import visible
+from tessera.swarm.git.state_directory import signing_directory
 
 if TYPE_CHECKING:
     from tessera.swarm.attestation.statement import Run
@@ -45,7 +46,7 @@ def signing_key(emit: options.Body, rotate: bool) -> None:
 
     key = dsse.public_key(keys.secret(rotate=rotate))
     if options.wants_json():
-        emit({"public_key": key, "directory": str(keys.directory())})
+        emit({"public_key": key, "directory": str(signing_directory())})
     else:
         click.echo(key)
 

@@ -18,7 +18,7 @@ from tessera.swarm.dependencies import blocked
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
-from tessera.swarm.landing.tasks import queue_for
+from tessera.swarm.lifecycle.tasks import queue_for
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable
 from tessera.upkeep.models import Advice, Diagnosis

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
-from tessera.swarm.landing import tasks as landings
-from tessera.swarm.pull_requests import state
-from tessera.swarm.pull_requests.record import BRANCH_PREFIX
+from tessera.swarm.lifecycle import pull_request_state as state
+from tessera.swarm.lifecycle import tasks as landings
+from tessera.swarm.lifecycle.record import BRANCH_PREFIX
 
 if TYPE_CHECKING:
     from tessera import models

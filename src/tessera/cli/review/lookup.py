@@ -15,7 +15,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFoun
 from tessera.reviews import questions
 from tessera.reviews.verdicts import Review, Verdict, review_in
 from tessera.swarm import blockers
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

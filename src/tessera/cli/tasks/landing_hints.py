@@ -15,7 +15,7 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
 
     Return None if the task has no unlanded work, or cannot be read.
     """
-    from tessera.swarm.dependencies.resolution import State, resolve
+    from tessera.swarm.lifecycle.resolution import State, resolve
     from tessera.user_tasks.names import LANDING_KIND
 
     try:

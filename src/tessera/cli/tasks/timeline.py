@@ -141,7 +141,7 @@ class TimelineReader:
         """
         if landing.state != "ready" or not landing.not_before:
             return
-        from tessera.swarm.pull_requests import state  # deferred: most tasks have no pull request
+        from tessera.swarm.lifecycle import pull_request_state as state
 
         saved = state.read(self._store.handover(landing.task_id).checkpoint)
         link = saved.link if saved and saved.waiting_for else None

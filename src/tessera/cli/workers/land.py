@@ -66,7 +66,7 @@ def land(
     """
     from tessera.cli.workers import worker_spec
     from tessera.cli.workers.reporter import TerminalReporter, warn
-    from tessera.swarm.landing import lander
+    from tessera.swarm import lander
     from tessera.swarm.spec import WorkerSpec
 
     try:

@@ -16,7 +16,8 @@ from tessera.plans import identity, preview, reading, storing, tasks
 from tessera.plans.model import Remark
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.supervisor import default_store, task_status
+from tessera.swarm.lifecycle import task_status
+from tessera.swarm.supervisor import default_store
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 
 

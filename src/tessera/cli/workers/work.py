@@ -269,7 +269,7 @@ def work(
         run_worker(runner, once=once, drain=drain)
     else:
         from tessera.cli.workers import worker_spec
-        from tessera.swarm.workers import agent_worker
+        from tessera.swarm.supervisor.workers import agent_worker
 
         spec = worker_spec.for_agents(
             worker_spec.AgentFlags(**agents),

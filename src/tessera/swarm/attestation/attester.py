@@ -23,8 +23,8 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import FILE
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing.outcomes import Landed
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle.outcomes import Landed
 
 RETRY_SECONDS: Final = 60
 _OUTBOX: Final = "tessera-statements"  # in the checkout's git directory, which `down --undo` keeps

@@ -8,13 +8,14 @@ from tessera.swarm.attestation import statement
 from tessera.swarm.attestation.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.provenance import landed_as
-from tessera.swarm.landing import advances, tasks
-from tessera.swarm.landing.outcomes import Landed
+from tessera.swarm.landing import advances
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import Landed
+from tessera.swarm.lifecycle.work import Work, stored_output, work_in
 from tessera.swarm.review import approvals
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.commit_message import trailers_of
-from tessera.swarm.runners.work import Work, stored_output, work_in
 from tessera.swarm.transcript import recording
 
 

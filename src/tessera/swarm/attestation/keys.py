@@ -17,16 +17,11 @@ from tessera.retention.signed_roots import new_secret
 from tessera.swarm.attestation import dsse
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.command import Git
-from tessera.swarm.git.state_directory import state_home
+from tessera.swarm.git.state_directory import signing_directory
 
 SETTING: Final = "tessera.trustedKey"  # in git's config, which a clone does not copy
 _PRIVATE: Final = "private-key"
 _PUBLIC: Final = "public-keys"  # of the current key and of all earlier ones
-
-
-def directory() -> Path:
-    """Return the directory with this machine's keys."""
-    return state_home() / "signing"
 
 
 def secret(*, rotate: bool = False) -> bytes:
@@ -34,10 +29,10 @@ def secret(*, rotate: bool = False) -> bytes:
 
     Raise `InvalidRequest` if the key is damaged or cannot be read or written.
     """
-    private, public = directory() / _PRIVATE, directory() / _PUBLIC
+    private, public = signing_directory() / _PRIVATE, signing_directory() / _PUBLIC
     try:
-        directory().mkdir(mode=0o700, parents=True, exist_ok=True)
-        with locked(directory() / "lock", mode=0o600):
+        signing_directory().mkdir(mode=0o700, parents=True, exist_ok=True)
+        with locked(signing_directory() / "lock", mode=0o600):
             if rotate or not private.exists():
                 with atomic_write(private) as file:
                     os.fchmod(file.fileno(), 0o600)
@@ -48,7 +43,9 @@ def secret(*, rotate: bool = False) -> bytes:
                 with atomic_write(public) as file:
                     file.write(b"\n".join([*known, key, b""]))
     except OSError as error:
-        raise InvalidRequest(f"cannot use the signing key in {directory()}: {error.strerror}") from None
+        raise InvalidRequest(
+            f"cannot use the signing key in {signing_directory()}: {error.strerror}"
+        ) from None
     except ValueError:
         raise InvalidRequest(f"{private} is damaged. To replace it: tessera signing-key --rotate") from None
     return value
@@ -63,7 +60,7 @@ def trusted(git: Git, given: Sequence[str]) -> dict[str, str]:
     if given:
         return {key: why for entry in given for key, why in _given(git, entry).items()}
     pinned = git.fields("config", "-z", "--show-scope", "--get-all", SETTING, exit_codes=(0, 1))
-    own = _first_words(content_of(directory() / _PUBLIC).decode(errors="replace"))
+    own = _first_words(content_of(signing_directory() / _PUBLIC).decode(errors="replace"))
     return {
         key: f"pinned in the {scope} git config"
         for scope, value in zip(pinned[::2], pinned[1::2], strict=True)

@@ -20,8 +20,8 @@ from tessera.plans import JOIN_KIND
 from tessera.queue.models import Question, QueueCounts, TaskView
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Kind
-from tessera.swarm.dependencies import resolution
-from tessera.swarm.dependencies.resolution import Dependency, State
+from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.supervisor.progress import read_title
 
 RUN: Final = "run"

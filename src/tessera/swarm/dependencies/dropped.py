@@ -13,15 +13,15 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.queue.removed_tasks import REMOVED
-from tessera.swarm.dependencies import resolution
-from tessera.swarm.dependencies.resolution import Dependency, State
 from tessera.swarm.git import provenance
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.landing.outcomes import Landed
-from tessera.swarm.runners.work import Work, stored_output, work_in
+from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.outcomes import Landed
+from tessera.swarm.lifecycle.resolution import Dependency, State
+from tessera.swarm.lifecycle.work import Work, stored_output, work_in
 
 
 def included_in(store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str) -> list[str]:

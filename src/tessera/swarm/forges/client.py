@@ -16,7 +16,7 @@ import httpx
 import msgspec
 
 from tessera.core.runtime import Runtime
-from tessera.swarm.forges.address import Address
+from tessera.swarm.forge_address import Address
 from tessera.swarm.forges.cache import Page, PageCache
 from tessera.swarm.forges.documents import Item
 from tessera.swarm.forges.model import ForgeError, ForgeNotFound, ForgeUnavailable

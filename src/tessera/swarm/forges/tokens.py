@@ -10,8 +10,8 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
+from tessera.swarm.forge_address import Address
 from tessera.swarm.forges import logins
-from tessera.swarm.forges.address import Address
 from tessera.swarm.forges.variables import USUAL, for_host
 
 HELPER_SECONDS: Final = 20.0  # for `gh` or a credential helper, which may wait for a locked keyring

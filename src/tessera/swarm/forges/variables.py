@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import urlsplit
 
-from tessera.swarm.forges.address import GITHUB, Address
+from tessera.swarm.forge_address import GITHUB, Address
 
 _GITHUB_CLOUD: Final = ("GH_TOKEN", "GITHUB_TOKEN")
 _GITHUB_SERVER: Final = ("GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN")

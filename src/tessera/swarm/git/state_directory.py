@@ -31,6 +31,11 @@ def state_home() -> Path:
     return home.resolve() / "tessera"
 
 
+def signing_directory() -> Path:
+    """Return the directory with this machine's signing keys, which no sandbox may read."""
+    return state_home() / "signing"
+
+
 def find(checkout: Checkout) -> Path | None:
     """Return a checkout's state directory, or None if it has none yet."""
     name = _read(checkout.git_dir / _POINTER)

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 from tessera.core.proxies import is_loopback
 from tessera.swarm import config
+from tessera.swarm.forge_address import GITHUB
 from tessera.swarm.forges import logins
-from tessera.swarm.forges.address import GITHUB
 from tessera.swarm.git.checkout import Checkout
 
 Kind = Literal["github", "gitea", "forgejo"]

@@ -18,18 +18,19 @@ from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.swarm.dependencies import blocked, resolution
-from tessera.swarm.dependencies.resolution import State
+from tessera.swarm.dependencies import blocked
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
 from tessera.swarm.issues import status_comment
 from tessera.swarm.issues.admission import Admission, read
-from tessera.swarm.issues.origin import origin_in
 from tessera.swarm.issues.status_comment import Report
 from tessera.swarm.issues.tasks import IssueTasks, id_of, latest_id
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.pull_requests.state import link_of
+from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.origin import origin_in
+from tessera.swarm.lifecycle.pull_request_state import link_of
+from tessera.swarm.lifecycle.resolution import State
+from tessera.swarm.lifecycle.task_status import Status, UserTask
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.supervisor.task_status import Status, UserTask
 
 READY_MAX: Final = 50  # further issues wait, so that a large backlog does not use up the rate limit
 ADMISSIONS_MAX: Final = 20  # per poll

@@ -13,15 +13,14 @@ from typing import Final
 
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.swarm.dependencies import resolution
-from tessera.swarm.dependencies.resolution import Dependency, State
 from tessera.swarm.forges.model import Comment, Forge, ForgeNotFound
-from tessera.swarm.issues.origin import origin_in
-from tessera.swarm.landing import outcomes
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.pull_requests.state import link_of
-from tessera.swarm.runners.work import stored_output
-from tessera.swarm.supervisor.task_status import Status, UserTask
+from tessera.swarm.lifecycle import outcomes, resolution
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.origin import origin_in
+from tessera.swarm.lifecycle.pull_request_state import link_of
+from tessera.swarm.lifecycle.resolution import Dependency, State
+from tessera.swarm.lifecycle.task_status import Status, UserTask
+from tessera.swarm.lifecycle.work import stored_output
 
 RESTART: Final = "To start over, remove the label, wait for this comment to change, and add the label again."
 QUEUED: Final = "Queued."

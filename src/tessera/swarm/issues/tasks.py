@@ -19,14 +19,13 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.queue.titles import TITLE_CHARS
-from tessera.swarm.dependencies import resolution
-from tessera.swarm.dependencies.resolution import State
 from tessera.swarm.forges.model import Issue
-from tessera.swarm.issues.origin import ORIGIN, Origin
 from tessera.swarm.issues.text import TaskText
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.supervisor import task_status
-from tessera.swarm.supervisor.task_status import UserTask
+from tessera.swarm.lifecycle import resolution, task_status
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.origin import ORIGIN, Origin
+from tessera.swarm.lifecycle.resolution import State
+from tessera.swarm.lifecycle.task_status import UserTask
 
 ENDED: Final = "The issue was closed or lost its label."
 

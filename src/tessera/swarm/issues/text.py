@@ -9,7 +9,7 @@ from typing import Final
 
 from tessera.swarm.forges.model import Comment, Issue
 from tessera.swarm.forges.quotations import without_untrusted
-from tessera.swarm.runners.work import fitted
+from tessera.swarm.lifecycle.work import fitted
 
 ADOPT: Final = "/tessera"  # starts a comment that takes the place of an untrusted description
 TEXT_BYTES_MAX: Final = 400_000

@@ -13,7 +13,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.target_branch import TargetBranch
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.history import History
-from tessera.swarm.runners.work import Work
+from tessera.swarm.lifecycle.work import Work
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Failed
 

@@ -10,8 +10,8 @@ from tessera.swarm.git import provenance, submodules
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
-from tessera.swarm.landing.outcomes import NeedsChanges
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS, compose, trailers_of, with_trailers
 
 FILES_SHOWN_MAX: Final = 50

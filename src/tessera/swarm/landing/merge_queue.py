@@ -23,16 +23,17 @@ from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.landing import advances, tasks
+from tessera.swarm.landing import advances
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
-from tessera.swarm.landing.outcomes import Landed, NeedsChanges, Outcome, Postponed
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
-from tessera.swarm.runners.work import Cause
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed
+from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.transcript import recording
 from tessera.worker import Failed, Stopped
 

@@ -17,11 +17,11 @@ from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import tasks
-from tessera.swarm.landing.outcomes import Landed, NeedsApproval, NeedsChanges, Outcome, Postponed, SentBack
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import Landed, NeedsApproval, NeedsChanges, Outcome, Postponed, SentBack
+from tessera.swarm.lifecycle.work import Cause, Returned, Work, split_brief, stored_output, title_of, work_in
+from tessera.swarm.permissions.rules import ANSWER_SCHEMA
 from tessera.swarm.runners.commit_message import summary_of
-from tessera.swarm.runners.permissions import ANSWER_SCHEMA
-from tessera.swarm.runners.work import Cause, Returned, Work, split_brief, stored_output, title_of, work_in
 from tessera.swarm.transcript import recording
 from tessera.triage.causes import error_summary
 from tessera.worker import Context, Failed, Park, Release
@@ -149,7 +149,7 @@ class Pipeline:
                 task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
                 self._clean_up(candidate, outcome, task_ids)
                 if candidate.work.includes and not outcome.left_out:
-                    from tessera.swarm.review import included  # deferred: most landings include nothing
+                    from tessera.swarm.landing import included
 
                     included.withdraw_reviews(candidate)
                 if not self._quiet:

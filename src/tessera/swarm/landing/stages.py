@@ -12,15 +12,15 @@ from tessera.swarm.dependencies import dropped
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import tasks
 from tessera.swarm.landing.destinations import Destination
-from tessera.swarm.landing.outcomes import NeedsApproval, Outcome, Refused
 from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Candidate
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import NeedsApproval, Outcome, Refused
+from tessera.swarm.lifecycle.work import stored_output, work_in
+from tessera.swarm.permissions.rules import ALLOW
+from tessera.swarm.processes import included_files
 from tessera.swarm.runners.earlier_work import missing
-from tessera.swarm.runners.permissions import ALLOW
-from tessera.swarm.runners.work import stored_output, work_in
 from tessera.swarm.sandbox import policy
-from tessera.swarm.workspace import included_files
 
 _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout
 

@@ -16,7 +16,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
-from tessera.swarm.landing import tasks
+from tessera.swarm.lifecycle import tasks
 from tessera.swarm.spec import WorkerSpec
 
 POLL_SECONDS: Final = 1.0

@@ -18,14 +18,14 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import tasks
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
-from tessera.swarm.landing.outcomes import NeedsChanges
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import NeedsChanges
+from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.runners.commit_message import with_trailers
-from tessera.swarm.runners.work import Cause
 
 RECHECK_US: Final = 300 * SECOND_US  # how long a failure of the check is remembered
 

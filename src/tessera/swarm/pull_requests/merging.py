@@ -11,11 +11,11 @@ from tessera.swarm.config import Strategy
 from tessera.swarm.forges.model import MergeRefused, PullRequest
 from tessera.swarm.git import provenance
 from tessera.swarm.git.remote import WORK_REFS
-from tessera.swarm.landing import tasks
 from tessera.swarm.landing.history import message_of
-from tessera.swarm.landing.outcomes import Checked, Landed, Outcome, Postponed, Refused
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import Checked, Landed, Outcome, Postponed, Refused
+from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tessera.swarm.pull_requests import feedback, texts
-from tessera.swarm.pull_requests.state import Awaited
 from tessera.swarm.pull_requests.visit import WATCHED_SECONDS_MAX, Visit
 from tessera.swarm.runners.commit_message import with_trailers
 

@@ -9,11 +9,11 @@ import msgspec
 from tessera.core.errors import TesseraError
 from tessera.swarm.forges.model import PullRequest
 from tessera.swarm.git import provenance
-from tessera.swarm.issues.origin import origin_in
-from tessera.swarm.landing import tasks
 from tessera.swarm.landing.history import message_of
-from tessera.swarm.landing.outcomes import Landed, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.origin import origin_in
+from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.review import approvals

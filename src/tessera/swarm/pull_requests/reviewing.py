@@ -10,11 +10,11 @@ import msgspec
 
 from tessera.core.limits import SECOND_US
 from tessera.swarm.forges.model import PullRequest
-from tessera.swarm.landing import tasks
-from tessera.swarm.landing.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Stage
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tessera.swarm.pull_requests import activity, publishing
-from tessera.swarm.pull_requests.state import Awaited
 from tessera.swarm.pull_requests.visit import Visit
 
 

@@ -9,14 +9,14 @@ from typing import Final
 from tessera.core.errors import TesseraError
 from tessera.queue.models import Question
 from tessera.swarm import blockers
-from tessera.swarm.landing import tasks
-from tessera.swarm.landing.outcomes import NeedsChanges, Outcome, Postponed
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
+from tessera.swarm.lifecycle.pull_request_state import Awaited
+from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.pull_requests import feedback, texts
 from tessera.swarm.pull_requests.activity import Activity
-from tessera.swarm.pull_requests.state import Awaited
 from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.runners.commit_message import summary_of
-from tessera.swarm.runners.work import Cause, split_brief
 
 RETRY: Final = "retry"
 ACCEPT: Final = "accept"

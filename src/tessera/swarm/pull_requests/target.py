@@ -18,12 +18,12 @@ from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeUnavaila
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
-from tessera.swarm.landing.outcomes import Landed, Outcome, Postponed, Refused
 from tessera.swarm.landing.pipeline import Candidate, Stage
+from tessera.swarm.lifecycle.outcomes import Landed, Outcome, Postponed, Refused
+from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tessera.swarm.pull_requests import activity, feedback, merging, publishing, reviewing, rounds, texts
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.branch import Branches, describe_conflicts
-from tessera.swarm.pull_requests.state import Awaited
 from tessera.swarm.pull_requests.visit import Services, Visit
 from tessera.swarm.review import approvals
 from tessera.swarm.spec import WorkerSpec

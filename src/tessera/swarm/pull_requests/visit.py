@@ -22,13 +22,14 @@ from tessera.swarm import blockers, config
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import tasks
-from tessera.swarm.landing.outcomes import Checked, Postponed
 from tessera.swarm.landing.pipeline import Candidate
-from tessera.swarm.pull_requests import activity, state
+from tessera.swarm.lifecycle import pull_request_state as state
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import Checked, Postponed
+from tessera.swarm.lifecycle.pull_request_state import Awaited, State
+from tessera.swarm.lifecycle.record import BRANCH_PREFIX, Record
+from tessera.swarm.pull_requests import activity
 from tessera.swarm.pull_requests.branch import Branches
-from tessera.swarm.pull_requests.record import BRANCH_PREFIX, Record
-from tessera.swarm.pull_requests.state import Awaited, State
 
 NAME_CHARS_MAX: Final = 60
 # If a watcher wakes the landing, its own delay is only a fallback. It equals the time for which it was idle.

@@ -23,12 +23,13 @@ from tessera.swarm.dependencies.blocked import tasks_in
 from tessera.swarm.forges.model import Forge, ForgeNotFound, PullRequest
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import tasks
-from tessera.swarm.pull_requests import activity, state, texts
-from tessera.swarm.pull_requests.record import BRANCH_PREFIX
-from tessera.swarm.pull_requests.state import Awaited, State
+from tessera.swarm.lifecycle import pull_request_state as state
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.pull_request_state import Awaited, State
+from tessera.swarm.lifecycle.record import BRANCH_PREFIX
+from tessera.swarm.lifecycle.task_status import find_all
+from tessera.swarm.pull_requests import activity, texts
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.supervisor.task_status import find_all
 
 
 @dataclass

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from tessera.core.errors import InvalidRequest
 from tessera.core.safe_text import shortened
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.permissions.rules import ALL, ALLOW, REFUSE, Request, Rules
 from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget
 from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.conversation import Conversation, TurnFailed
 from tessera.swarm.runners.opencode_usage import with_usage_plugin
-from tessera.swarm.runners.permissions import ALL, ALLOW, REFUSE, Request, Rules
 from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.runners.programs import Program, program_for
 from tessera.swarm.runners.task_costs import TaskBudget, Used

@@ -8,13 +8,13 @@ from collections.abc import Mapping
 from typing import Final, Protocol
 
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.processes import strays
 from tessera.swarm.runners import named_programs
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.usage_limits import LimitSignal, quotes_limit
 from tessera.swarm.sandbox.choice import HINT
 from tessera.swarm.transcript import recording
-from tessera.swarm.workspace import strays
 from tessera.swarm.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
 from tessera.worker.agent_runs import AgentRun, parse_run
 from tessera.worker.program import CANNOT_RUN

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.processes.launcher import NO_VARIABLES
 from tessera.swarm.read_only.agent import Agent, CommandAgent
 from tessera.swarm.runners.choices import choices_of
 from tessera.swarm.runners.task_costs import TaskBudget
-from tessera.swarm.workspace.launcher import NO_VARIABLES
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.wake.processes import started
 

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
     from tessera.library import Tessera
     from tessera.swarm.landing.destinations import Destination
-    from tessera.swarm.landing.outcomes import Outcome
     from tessera.swarm.landing.pipeline import Candidate, Stage
+    from tessera.swarm.lifecycle.outcomes import Outcome
     from tessera.swarm.spec import WorkerSpec
     from tessera.swarm.workspace.workspaces import Workspaces
 

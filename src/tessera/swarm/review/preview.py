@@ -16,13 +16,13 @@ from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import REVIEW_WORKTREE
-from tessera.swarm.landing import tasks
 from tessera.swarm.landing.history import History
-from tessera.swarm.landing.outcomes import NeedsChanges
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.outcomes import NeedsChanges
+from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.read_only import throwaway
 from tessera.swarm.runners.commit_message import summary_of
-from tessera.swarm.runners.work import Cause, fitted, split_brief
 from tessera.swarm.workspace.workspaces import Workspaces
 
 # With the reviewer agent's verdict, these keep a review below 58 KiB.

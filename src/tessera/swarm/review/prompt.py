@@ -17,7 +17,7 @@ from msgspec import Struct
 from tessera.reviews.diffs import Diff
 from tessera.reviews.display import one_line, revealed
 from tessera.reviews.verdicts import REQUEST_CHANGES, Comment, Review, Verdict
-from tessera.swarm.runners.work import fitted
+from tessera.swarm.lifecycle.work import fitted
 
 DIFF_CHARS_MAX: Final = 150_000
 DIFF_FILE: Final = "tessera-review.diff"  # in the worktree, if the prompt has only a part of the diff

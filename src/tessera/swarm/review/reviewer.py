@@ -15,8 +15,9 @@ from tessera.library import Tessera
 from tessera.reviews.verdicts import Verdict
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
-from tessera.swarm.landing import tasks
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.read_only import throwaway
 from tessera.swarm.read_only.agent import Agent, AgentError, CannotRun, OverBudget
 from tessera.swarm.review import isolation, prompt
@@ -29,7 +30,6 @@ from tessera.swarm.runners.choices import choices_of
 from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX, SCRATCH_PREFIX
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, used_by
 from tessera.swarm.runners.usage_limits import is_limit, paused_until
-from tessera.swarm.runners.work import Cause, split_brief
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording

@@ -27,14 +27,14 @@ from tessera.swarm import blockers
 from tessera.swarm.git import provenance
 from tessera.swarm.landing import checkpoint
 from tessera.swarm.landing.destinations import Destination
-from tessera.swarm.landing.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.landing.included import WITHDRAWN
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.lifecycle.work import Cause, fitted
 from tessera.swarm.read_only.agent import AgentError
 from tessera.swarm.review import feedback, preview
-from tessera.swarm.review.included import WITHDRAWN
 from tessera.swarm.review.preview import Preview
 from tessera.swarm.review.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
-from tessera.swarm.runners.work import Cause, fitted
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces

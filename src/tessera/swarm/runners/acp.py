@@ -18,9 +18,11 @@ from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.permissions.rules import ALL, READ_ONLY_MODES, Request, Rules
 from tessera.swarm.runners import feedback, task_prompt
 from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
 from tessera.swarm.runners.approvals import Approvals
+from tessera.swarm.runners.asking_permission import Asker
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice, choices_of
 from tessera.swarm.runners.conversation import Conversation, Turn, TurnFailed
@@ -32,8 +34,6 @@ from tessera.swarm.runners.handler import (
     progress_line,
 )
 from tessera.swarm.runners.opencode_usage import with_usage_plugin
-from tessera.swarm.runners.permission_requests.asking import Asker
-from tessera.swarm.runners.permissions import ALL, READ_ONLY_MODES, Request, Rules
 from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.runners.programs import Program, program_for
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used

@@ -19,7 +19,7 @@ from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.mcp.held_tools import APPROVAL_PREFIX
 from tessera.queue.models import Question
-from tessera.swarm.runners.permissions import ALLOW, ALWAYS, REFUSE, Request
+from tessera.swarm.permissions.rules import ALLOW, ALWAYS, REFUSE, Request
 
 _SPEND: Final = f"{APPROVAL_PREFIX} spend "
 _UNREADABLE: Final = (Forbidden, NotFound, ScopeDenied)  # removed by retention, or hidden from this key

@@ -20,10 +20,10 @@ from tessera.swarm.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch, name_of
+from tessera.swarm.lifecycle.work import Work, split_brief
 from tessera.swarm.runners import earlier_work, results, task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice
-from tessera.swarm.runners.work import Work, split_brief
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Context
 from tessera.worker.command_handler import lease_environment

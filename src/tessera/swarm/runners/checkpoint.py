@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.swarm.git.worktrees import TaskBranch
-from tessera.swarm.runners.permissions import ALLOW, ALWAYS, Request
+from tessera.swarm.permissions.rules import ALLOW, ALWAYS, Request
 
 if TYPE_CHECKING:
     from tessera.queue.models import Lease

@@ -22,8 +22,8 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
+from tessera.swarm.processes.launcher import CommandResult
 from tessera.swarm.runners.commit_message import SUBJECT_HINT
-from tessera.swarm.workspace.launcher import CommandResult
 from tessera.worker import Failed
 from tessera.worker.program import CANNOT_RUN
 

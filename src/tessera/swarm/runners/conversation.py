@@ -12,6 +12,9 @@ from typing import Any, Final, cast
 from msgspec import Struct
 
 from tessera.core.names import VERSION
+from tessera.swarm.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request
+from tessera.swarm.permissions.tool_calls import ToolCall
+from tessera.swarm.runners import acp_updates
 from tessera.swarm.runners.acp_process import START_SECONDS, AcpProcess, CannotStart, error_text
 from tessera.swarm.runners.acp_sdk import (
     AllowedOutcome,
@@ -23,11 +26,9 @@ from tessera.swarm.runners.acp_sdk import (
     TextContentBlock,
     acp,
 )
-from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
-from tessera.swarm.runners.permissions import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.runners.turn_usage import TurnUsage
-from tessera.swarm.transcript import acp_updates, recording
+from tessera.swarm.transcript import recording
 
 CANCEL_SECONDS: Final = 10.0  # for the program to end a cancelled turn and save the conversation
 MODELS_SHOWN: Final = 50

@@ -12,14 +12,14 @@ from typing import Final
 
 from tessera.core.safe_text import visible
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.dependencies import resolution
 from tessera.swarm.git import markerless_conflicts, provenance
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.landing.outcomes import Landed
+from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle.outcomes import Landed
+from tessera.swarm.lifecycle.work import Work, output_of, split_brief, work_in
 from tessera.swarm.runners.task_prompt import bullets
-from tessera.swarm.runners.work import Work, output_of, split_brief, work_in
 from tessera.worker import Context
 
 MERGE_SUBJECT: Final = "Begin with"

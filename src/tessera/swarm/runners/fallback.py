@@ -7,11 +7,11 @@ from contextlib import suppress
 
 from tessera.core.errors import NotFound
 from tessera.swarm.config import Agents
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice, choices_of, pick
-from tessera.swarm.runners.work import Cause, split_brief
 from tessera.worker import Context
 
 

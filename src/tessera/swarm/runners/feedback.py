@@ -11,11 +11,11 @@ from pathlib import Path
 
 from tessera.core.errors import NotFound
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.task_costs import used_by
-from tessera.swarm.runners.work import Cause, split_brief
 from tessera.worker import Context
 
 

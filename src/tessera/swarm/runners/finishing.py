@@ -12,10 +12,10 @@ from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
+from tessera.swarm.lifecycle.work import title_of
 from tessera.swarm.runners import commit_check, squashing
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.commit_hooks import CommitHooks, Rejected, RunCommand
-from tessera.swarm.runners.work import title_of
 from tessera.worker import Context, Failed
 
 MEGABYTE: Final = 1_000_000

@@ -17,24 +17,25 @@ from tessera.core.timestamps import rfc3339
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.dependencies import resolution
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import split_brief, title_of
+from tessera.swarm.permissions.rules import REFUSE, Request
+from tessera.swarm.processes import known_secrets
 from tessera.swarm.runners import checkpoint, feedback, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.approvals import Approvals, budget_relatives
 from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.fallback import Chooser
-from tessera.swarm.runners.permissions import REFUSE, Request
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import LimitSignal, is_limit, paused_until
-from tessera.swarm.runners.work import split_brief, title_of
 from tessera.swarm.sandbox.choice import HINT
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.transcript import known_secrets, recording
+from tessera.swarm.transcript import recording
 from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit

@@ -19,7 +19,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
-from tessera.swarm.runners import program_settings
+from tessera.swarm.processes import program_settings
 from tessera.swarm.runners.programs import Program
 
 _PLUGIN: Final = Path(__file__).with_suffix(".js")

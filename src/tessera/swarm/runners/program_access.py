@@ -13,13 +13,14 @@ from tessera.agent_programs import PROGRAMS
 from tessera.agent_programs.record import AgentProgram
 from tessera.core import untrusted_files
 from tessera.core.runtime import real_runtime
+from tessera.swarm import hosts
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.runners import program_logins, program_settings, program_state
+from tessera.swarm.processes import environment, program_settings
+from tessera.swarm.runners import program_logins, program_state
 from tessera.swarm.runners.program_logins import Login
-from tessera.swarm.sandbox import hosts, toolchains
+from tessera.swarm.sandbox import toolchains
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
-from tessera.swarm.workspace import environment
 from tessera.swarm.workspace.workspaces import Workspaces
 
 

@@ -23,7 +23,7 @@ from tessera.core.limits import SECOND_US
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.runners import program_settings
+from tessera.swarm.processes import program_settings
 
 RETENTION_SECONDS: Final = 30 * 24 * 3600  # after the program's last start
 _CONVERSATIONS: Final = "conversations"

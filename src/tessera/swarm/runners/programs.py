@@ -16,9 +16,10 @@ from tessera.agent_programs import PROGRAMS
 from tessera.agent_programs.opencode import OPENCODE
 from tessera.agent_programs.record import Adapter, Settings
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.runners import npm_packages, program_settings
+from tessera.swarm.permissions.rules import TOOL_SERVER
+from tessera.swarm.processes import program_settings
+from tessera.swarm.runners import npm_packages
 from tessera.swarm.runners.choices import Choice
-from tessera.swarm.runners.permissions import TOOL_SERVER
 from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.workspace.workspaces import Workspaces
 

@@ -16,12 +16,12 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import Work, fitted, output_for, shortened_answer, split_brief, title_of
 from tessera.swarm.runners import commit_check, commit_message, task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
 from tessera.swarm.runners.finishing import commit_work
-from tessera.swarm.runners.work import Work, fitted, output_for, shortened_answer, split_brief, title_of
 from tessera.worker import Context, Failed
 
 CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds

@@ -11,9 +11,9 @@ from tessera.plans.identity import SOURCE
 from tessera.queue.models import Handover, Lease, Outcome
 from tessera.swarm import blockers
 from tessera.swarm.git.worktrees import TaskBranch
-from tessera.swarm.issues.origin import ORIGIN
-from tessera.swarm.runners.permissions import TOOL_SERVER
-from tessera.swarm.runners.work import split_brief, title_of
+from tessera.swarm.lifecycle.origin import ORIGIN
+from tessera.swarm.lifecycle.work import split_brief, title_of
+from tessera.swarm.permissions.rules import TOOL_SERVER
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 FAILED: Final = "FAILED:"

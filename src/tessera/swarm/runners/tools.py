@@ -20,11 +20,11 @@ from typing import Final, Self
 
 from tessera.core.socket_paths import socket_address
 from tessera.core.store_urls import TASK_SCHEME
+from tessera.swarm.processes.launcher import Launcher
 from tessera.swarm.runners import commit_check, tools_relay
 from tessera.swarm.runners.tools_requests import ToolRequests
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import Access
-from tessera.swarm.workspace.launcher import Launcher
 from tessera.worker import Context
 
 CONNECTIONS_MAX: Final = 32

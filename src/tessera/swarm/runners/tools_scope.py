@@ -17,9 +17,9 @@ from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
 from tessera.mcp import held_tools
 from tessera.plans.identity import SOURCE
 from tessera.swarm import blockers
-from tessera.swarm.issues.origin import ORIGIN
-from tessera.swarm.landing.tasks import is_held
-from tessera.swarm.runners.work import RETURNED
+from tessera.swarm.lifecycle.origin import ORIGIN
+from tessera.swarm.lifecycle.tasks import is_held
+from tessera.swarm.lifecycle.work import RETURNED
 from tessera.swarm.transcript import recording
 from tessera.worker import Context
 

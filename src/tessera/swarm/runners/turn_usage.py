@@ -14,7 +14,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta, Struct
 
-from tessera.swarm.runners.permissions import Request
+from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners.programs import Program
 from tessera.swarm.runners.usage_limits import MESSAGE_CHARS_MAX, LimitSignal
 from tessera.worker.agent_runs import AgentRun

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import ClassVar, Final
 
 from tessera.swarm import config
+from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox import entry
 from tessera.swarm.sandbox.policy import Policy
-from tessera.swarm.workspace.launcher import Command
 
 PYTHON: Final = (os.path.realpath(sys.executable), "-I", "-S")  # loads nothing but the standard library
 ENTRY: Final = (*PYTHON, os.path.realpath(entry.__file__))  # followed by the command

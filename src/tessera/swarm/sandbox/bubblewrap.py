@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import Final
 
 from tessera.swarm import config
+from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox import entry
 from tessera.swarm.sandbox.backend import ENTRY, Backend, deferred
 from tessera.swarm.sandbox.network import Networks
 from tessera.swarm.sandbox.policy import Mode, Policy
-from tessera.swarm.workspace.launcher import Command
 
 PROBE_SECONDS: Final = 30.0
 # A short path, because the path of a Unix socket is limited to 107 bytes. /tmp itself holds mount points.

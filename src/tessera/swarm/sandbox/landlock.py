@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Final
 
 from tessera.swarm import config
+from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox.backend import PYTHON, Backend, deferred
 from tessera.swarm.sandbox.landlock_entry import kernel, main
 from tessera.swarm.sandbox.policy import Mode, Policy
 from tessera.swarm.sandbox.short_paths import ShortPaths
-from tessera.swarm.workspace.launcher import Command
 
 DEVICES: Final = (
     "/dev/null",

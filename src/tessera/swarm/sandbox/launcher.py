@@ -15,17 +15,16 @@ import psutil
 from tessera.agent_programs import PROGRAMS
 from tessera.core.child_process import ChildProcess
 from tessera.core.runtime import real_runtime
-from tessera.swarm.attestation import keys
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.git.state_directory import state_home
+from tessera.swarm.git.state_directory import signing_directory, state_home
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.processes import caches, strays
+from tessera.swarm.processes.launcher import NO_VARIABLES, Command, Launcher
 from tessera.swarm.sandbox import home, policy, toolchains, variables
 from tessera.swarm.sandbox.backend import PYTHON
 from tessera.swarm.sandbox.policy import Access, Mode, Policy
 from tessera.swarm.sandbox.sandbox import Sandbox
-from tessera.swarm.workspace import caches, strays
-from tessera.swarm.workspace.launcher import NO_VARIABLES, Command, Launcher
 
 EXIT_POLLS_MAX: Final = 10  # while the backend's own processes exit
 
@@ -134,7 +133,7 @@ class SandboxLauncher(Launcher):
             (Mode.WRITE, [*write, *access.write, *git_write]),
             (Mode.WRITE, [self.worktree.path, self.home, temporary, *shared]),
             (Mode.HIDDEN, [state, checkout.common_dir, checkout.root / ".tessera", *self.sandbox.secrets]),
-            (Mode.HIDDEN, [keys.directory()]),
+            (Mode.HIDDEN, [signing_directory()]),
         )
         paths, links = policy.resolve((path, mode) for mode, group in rules for path in group)
         listed = () if isinstance(settings.network, str) else settings.network

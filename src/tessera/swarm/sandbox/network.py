@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from tessera.swarm.hosts import AllowList, Endpoint
 from tessera.swarm.sandbox import outbound, relay
-from tessera.swarm.sandbox.hosts import AllowList, Endpoint
 from tessera.swarm.sandbox.namespace import Namespace
 from tessera.swarm.sandbox.outbound import Blocked, Resolver, Streams
 from tessera.swarm.sandbox.proxy import USER, Proxy

@@ -19,8 +19,8 @@ from urllib.parse import unquote, urlsplit
 
 import psutil
 
-from tessera.swarm.sandbox import hosts
-from tessera.swarm.sandbox.hosts import Address, AllowList, Endpoint
+from tessera.swarm import hosts
+from tessera.swarm.hosts import Address, AllowList, Endpoint
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Resolver = Callable[[str], Sequence[str]]  # returns a name's addresses, or raises `OSError`

@@ -19,8 +19,9 @@ from typing import Final
 import h11
 
 from tessera.core.runtime import real_runtime
-from tessera.swarm.sandbox import hosts, outbound
-from tessera.swarm.sandbox.hosts import AllowList, Endpoint
+from tessera.swarm import hosts
+from tessera.swarm.hosts import AllowList, Endpoint
+from tessera.swarm.sandbox import outbound
 from tessera.swarm.sandbox.outbound import Blocked, Resolver, Streams, Upstream
 from tessera.swarm.sandbox.relay import CHUNK_BYTES, send, splice
 

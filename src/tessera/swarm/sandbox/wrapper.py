@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Final
 
 from tessera.swarm import config
+from tessera.swarm.processes import strays
+from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox import toolchains
 from tessera.swarm.sandbox.backend import Backend
 from tessera.swarm.sandbox.policy import Mode, Policy
 from tessera.swarm.sandbox.short_paths import ShortPaths
-from tessera.swarm.workspace import strays
-from tessera.swarm.workspace.launcher import Command
 
 # A script that sets the command's variables. It is not an argument, because any user can read those.
 SCRIPT: Final = "TESSERA_SANDBOX_ENV"

@@ -20,7 +20,7 @@ from tessera.swarm.config import FILE
 from tessera.swarm.dependencies.blocked import tasks_in
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.supervisor.progress import read_title
 
 _RECORD: Final = "targets.json"  # in the state directory

@@ -23,11 +23,11 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE, name_of
+from tessera.swarm.lifecycle.task_status import Status, UserTask
+from tessera.swarm.processes import strays
 from tessera.swarm.runners.handler import SCRATCH_PREFIX
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor.advice import LINES_MAX
-from tessera.swarm.supervisor.task_status import Status, UserTask
-from tessera.swarm.workspace import strays
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.wake.processes import started
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tessera.library import Tessera
 from tessera.swarm.config import FILE
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.supervisor import parts
 
 

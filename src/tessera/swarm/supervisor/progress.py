@@ -14,9 +14,9 @@ from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease, Question
 from tessera.swarm import blockers
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.runners.permissions import ALLOW, ALWAYS, ANSWER_SCHEMA, REFUSE
-from tessera.swarm.runners.work import title_of
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import title_of
+from tessera.swarm.permissions.rules import ALLOW, ALWAYS, ANSWER_SCHEMA, REFUSE
 from tessera.swarm.spec import WorkerSpec
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler

@@ -14,10 +14,10 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
 from tessera.swarm.issues.tasks import ENDED, id_of, latest_id
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.pull_requests.state import link_of
-from tessera.swarm.supervisor import task_status
-from tessera.swarm.supervisor.task_status import Status, UserTask
+from tessera.swarm.lifecycle import task_status
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.pull_request_state import link_of
+from tessera.swarm.lifecycle.task_status import Status, UserTask
 
 _ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
 _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)

@@ -20,7 +20,8 @@ from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.task_status import Status
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.sandbox import choice
 from tessera.swarm.supervisor import (
@@ -37,7 +38,6 @@ from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
 from tessera.swarm.supervisor.processes import Part, Signals, stop_all
 from tessera.swarm.supervisor.progress import OpenQuestions
-from tessera.swarm.supervisor.task_status import Status
 from tessera.swarm.workspace.workspaces import Workspaces
 
 LEASE_SECONDS: Final = 3_600  # the maximum, because an agent is stopped and resumed when its lease ends

@@ -46,12 +46,12 @@ def main() -> None:
 def _run(spec: WorkerSpec, store: Tessera, store_env: dict[str, str]) -> None:
     progress = TaskProgress(store, spec)
     if spec.agents is None:
-        from tessera.swarm.landing import lander
+        from tessera.swarm import lander
 
         with lander.polling(spec, store, say) as forge:
             lander.create_worker(spec, store, say, progress, forge=forge).run()
     else:
-        from tessera.swarm.workers import agent_worker
+        from tessera.swarm.supervisor.workers import agent_worker
 
         with agent_worker(spec, store, store_env, say, progress, breaker=ImmediateBreaker()) as worker:
             run_worker(worker, once=False, drain=False)

@@ -21,7 +21,7 @@ from tessera.core.file_lock import locked
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.workspace.included_files import make_parents
+from tessera.swarm.processes.included_files import make_parents
 
 _SHARED_SETTINGS: Final = ".claude/settings.json"
 _LOCAL_SETTINGS: Final = ".claude/settings.local.json"

@@ -20,13 +20,14 @@ from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
+from tessera.swarm.processes import caches, included_files, known_secrets, ports, strays
+from tessera.swarm.processes.launcher import NO_VARIABLES, CommandResult, Launcher, never
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
 from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
-from tessera.swarm.transcript import known_secrets, recording
-from tessera.swarm.workspace import agent_settings, caches, included_files, ports, strays
-from tessera.swarm.workspace.launcher import NO_VARIABLES, CommandResult, Launcher, never
+from tessera.swarm.transcript import recording
+from tessera.swarm.workspace import agent_settings
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
 _PREPARATION: Final = "tessera-preparation"  # exists from the start of setup until teardown has run

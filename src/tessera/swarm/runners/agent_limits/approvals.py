@@ -16,7 +16,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import Question
-from tessera.swarm.runners.permissions import ALLOW, ANSWER_SCHEMA
+from tessera.swarm.permissions.rules import ALLOW, ANSWER_SCHEMA
 
 QUEUE: Final = "agent-limits"  # also holds the pauses of accounts
 _KIND: Final = "budget"

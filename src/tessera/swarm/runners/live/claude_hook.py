@@ -10,8 +10,8 @@ import json
 import sys
 from typing import Final
 
-from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
-from tessera.swarm.runners.permissions import READ_ONLY_MODES, Rules
+from tessera.swarm.permissions.rules import READ_ONLY_MODES, Rules
+from tessera.swarm.permissions.tool_calls import ToolCall
 
 _KINDS: Final = {
     "Read": "read",

@@ -17,13 +17,13 @@ from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.handler import ProgramError, Settings, TaskHandler
 from tessera.swarm.runners.live.session import LiveSession
 from tessera.swarm.runners.live.task import POLL_SECONDS, RESPONSE_SECONDS, SCREEN_LINES, LiveTask
-from tessera.swarm.runners.permissions import Request
 from tessera.swarm.runners.task_costs import Used
 from tessera.worker import Context
 

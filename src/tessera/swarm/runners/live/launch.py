@@ -16,11 +16,11 @@ from tessera.agent_programs.codex import CODEX
 from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
 from tessera.agent_programs.record import table
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.runners import program_settings
+from tessera.swarm.permissions.paths import PROTECTED
+from tessera.swarm.permissions.rules import TOOL_SERVER
+from tessera.swarm.processes import program_settings
 from tessera.swarm.runners.live import claude_hook, own_modules
 from tessera.swarm.runners.live.claude import STATUS_LINE
-from tessera.swarm.runners.permission_requests.paths import PROTECTED
-from tessera.swarm.runners.permissions import TOOL_SERVER
 from tessera.swarm.workspace import agent_settings
 from tessera.wake.sessions.opencode import SERVER_KEY
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from tessera.core.atomic_write import atomic_write
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
-from tessera.swarm.workspace import strays
+from tessera.swarm.processes import strays
 
 WORKTREE: Final = "live."  # the prefix of a session's worktree name
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
-from tessera.swarm.landing.tasks import is_held
+from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.handler import ProgramError, Settings, progress_line
 from tessera.swarm.runners.live.events import Event

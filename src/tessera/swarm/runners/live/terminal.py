@@ -19,8 +19,8 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.core.temporary_directories import TemporaryDirectory, sweep
 from tessera.swarm.git.state_directory import state_home
-from tessera.swarm.workspace import strays
-from tessera.swarm.workspace.launcher import Launcher
+from tessera.swarm.processes import strays
+from tessera.swarm.processes.launcher import Launcher
 from tessera.wake.processes import started
 
 POLL_SECONDS: Final = 0.05

@@ -23,9 +23,9 @@ from tessera.core.terminal_text import strip_escapes
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.processes import caches, environment, ports, strays
 from tessera.swarm.transcript import recording
 from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
-from tessera.swarm.workspace import caches, environment, ports, strays
 from tessera.worker import Stopped
 
 OUTPUT_BYTES_MAX: Final = 20_000  # only the end of a command's output is kept

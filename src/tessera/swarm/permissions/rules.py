@@ -18,7 +18,7 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.core.safe_text import visible
-from tessera.swarm.runners.permission_requests import paths
+from tessera.swarm.permissions import paths
 
 ALLOW, ALWAYS, REFUSE = "allow", "always", "refuse"
 ANSWER_SCHEMA: Final = {"enum": [ALLOW, REFUSE]}
@@ -151,7 +151,7 @@ class Rules:
         return False
 
     def _may_run(self, request: Request, root: Path) -> bool:
-        from tessera.swarm.runners.permission_requests.command_lines import CommandLine  # loads the parser
+        from tessera.swarm.permissions.command_lines import CommandLine  # loads the parser
 
         patterns = self._patterns("execute")
         # Files outside the worktree that the program has noticed, perhaps in a directory that only it knows.

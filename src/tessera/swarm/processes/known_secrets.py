@@ -12,9 +12,8 @@ from typing import Final
 from tessera.agent_programs import PROGRAMS
 from tessera.core.secret_variables import in_variables, is_path
 from tessera.swarm.forges import tokens
-from tessera.swarm.runners import program_settings
+from tessera.swarm.processes import environment, program_settings
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.workspace import environment
 
 FILE_BYTES_MAX: Final = 1 << 20
 ENV_VALUE_CHARS_MIN: Final = 8  # for a value in a `.env` file whose name does not suggest a secret

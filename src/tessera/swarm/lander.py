@@ -15,15 +15,17 @@ from tessera.queue.models import Lease
 from tessera.swarm.attestation.attester import Attester
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import destinations, tasks
+from tessera.swarm.landing import destinations
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Pipeline, Stage, Target
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.processes import known_secrets
 from tessera.swarm.review.loader import review_stage
 from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.transcript import known_secrets, recording
+from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Worker
 from tessera.worker.reports import Listener

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from tessera.swarm.workspace import editable_installs
+from tessera.swarm.processes import editable_installs
 
 # These would direct git commands in a worktree to another repository.
 _GIT_LOCATIONS: Final = re.compile(

@@ -12,11 +12,11 @@ from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.dependencies.gate import Gate
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import tasks as landing_tasks
+from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.command import ShellCommandHandler
+from tessera.swarm.runners.dependency_gate import Gate
 from tessera.swarm.runners.handler import Settings
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import leftovers

@@ -15,10 +15,11 @@ from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
 from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease
-from tessera.swarm.dependencies import blocked, resolution
-from tessera.swarm.dependencies.resolution import Dependency, State
+from tessera.swarm.dependencies import blocked
+from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle.resolution import Dependency, State
+from tessera.swarm.lifecycle.work import stored_output, title_of, work_in
 from tessera.swarm.runners import checkpoint
-from tessera.swarm.runners.work import stored_output, title_of, work_in
 from tessera.worker import Context, Park, Release
 from tessera.worker.attempt import Handler
 

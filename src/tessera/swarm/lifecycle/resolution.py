@@ -15,9 +15,9 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease, Outcome, TaskView
-from tessera.swarm.landing import outcomes
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.runners.work import stored_output
+from tessera.swarm.lifecycle import outcomes
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import stored_output
 
 UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies whose work had not landed
 

@@ -18,10 +18,10 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
 from tessera.queue.models import Question
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.landing.tasks import is_held
+from tessera.swarm.lifecycle.tasks import is_held
+from tessera.swarm.permissions.rules import ALLOW, ALWAYS, REFUSE, Request, Rules
+from tessera.swarm.runners import standing_permissions as standing
 from tessera.swarm.runners.approvals import Approvals
-from tessera.swarm.runners.permission_requests import standing
-from tessera.swarm.runners.permissions import ALLOW, ALWAYS, REFUSE, Request, Rules
 from tessera.swarm.transcript import recording
 from tessera.worker import Context
 

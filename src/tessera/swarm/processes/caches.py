@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tessera.core import untrusted_files
-from tessera.swarm.workspace.included_files import make_parents
+from tessera.swarm.processes.included_files import make_parents
 
 
 def environment(state: Path, names: Iterable[str]) -> dict[str, str]:

@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from tessera.swarm.pull_requests.record import Record
-from tessera.swarm.runners.work import Cause
+from tessera.swarm.lifecycle.record import Record
+from tessera.swarm.lifecycle.work import Cause
 
 
 class Checked(Struct, frozen=True, omit_defaults=True):

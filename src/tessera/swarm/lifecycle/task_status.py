@@ -12,8 +12,8 @@ from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.landing import tasks as landing_tasks
-from tessera.swarm.pull_requests import state as pull_requests
+from tessera.swarm.lifecycle import pull_request_state as pull_requests
+from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.triage.models import FoundTask
 from tessera.user_tasks import stored
 from tessera.user_tasks.chains import Snapshot

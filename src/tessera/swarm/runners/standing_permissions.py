@@ -13,8 +13,8 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.queue.models import Question
+from tessera.swarm.permissions.rules import ALWAYS
 from tessera.swarm.runners.approvals import decision_of
-from tessera.swarm.runners.permissions import ALWAYS
 
 
 def granted(store: Tessera, queue: str | None = None, text: str | None = None) -> list[Question]:

@@ -15,12 +15,12 @@ from msgspec import Struct
 from tessera.core.errors import NotFound
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.swarm.dependencies import resolution
 from tessera.swarm.dependencies.blocked import tasks_in
-from tessera.swarm.landing import checkpoint, tasks
-from tessera.swarm.landing.outcomes import Checked
-from tessera.swarm.pull_requests.record import Record
-from tessera.swarm.runners.work import split_brief
+from tessera.swarm.landing import checkpoint
+from tessera.swarm.lifecycle import resolution, tasks
+from tessera.swarm.lifecycle.outcomes import Checked
+from tessera.swarm.lifecycle.record import Record
+from tessera.swarm.lifecycle.work import split_brief
 from tessera.user_tasks.stored import Awaited as Awaited
 from tessera.worker import Context
 

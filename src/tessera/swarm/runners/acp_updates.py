@@ -7,8 +7,8 @@ import re
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from tessera.swarm.runners.permission_requests.tool_calls import ToolCall
-from tessera.swarm.runners.permissions import Request
+from tessera.swarm.permissions.rules import Request
+from tessera.swarm.permissions.tool_calls import ToolCall
 from tessera.swarm.transcript import tool_calls
 from tessera.swarm.transcript.recorder import Recorder, Stream
 from tessera.transcripts.models import EntryKind

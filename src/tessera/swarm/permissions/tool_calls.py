@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-from tessera.swarm.runners.permission_requests.paths import resolve, shown
-from tessera.swarm.runners.permissions import CHANGES_FILES, OUR_TOOLS, READS_FILES, Request
+from tessera.swarm.permissions.paths import resolve, shown
+from tessera.swarm.permissions.rules import CHANGES_FILES, OUR_TOOLS, READS_FILES, Request
 
 _SHELLS: Final = frozenset(
     directory + name

@@ -10,10 +10,10 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from tessera.swarm.runners.permission_requests import shell
-from tessera.swarm.runners.permission_requests.file_commands import files_of
-from tessera.swarm.runners.permission_requests.paths import is_protected, resolve
-from tessera.swarm.runners.permission_requests.shell import Redirection, Word
+from tessera.swarm.permissions import shell
+from tessera.swarm.permissions.file_commands import files_of
+from tessera.swarm.permissions.paths import is_protected, resolve
+from tessera.swarm.permissions.shell import Redirection, Word
 
 DIRECTORIES_MAX: Final = 16
 MATCHES_MAX: Final = 1_000  # of one wildcard

@@ -19,8 +19,8 @@ from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.queue.removed_tasks import REMOVED
 from tessera.reviews.verdicts import review_in
-from tessera.swarm.landing import outcomes
-from tessera.swarm.runners.work import RETURNED, Returned, split_brief, stored_output
+from tessera.swarm.lifecycle import outcomes
+from tessera.swarm.lifecycle.work import RETURNED, Returned, split_brief, stored_output
 from tessera.transcripts.related_tasks import derived_id
 from tessera.user_tasks import names
 from tessera.worker import Context

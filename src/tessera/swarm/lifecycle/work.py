@@ -13,7 +13,7 @@ from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
 from tessera.queue.models import Outcome
 from tessera.swarm.git.command import Git
-from tessera.swarm.pull_requests.record import Record
+from tessera.swarm.lifecycle.record import Record
 from tessera.user_tasks.names import short_title
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
