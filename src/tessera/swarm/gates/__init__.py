@@ -1,0 +1,9 @@
+"""Gates find changes that weaken the check, or that add secrets, dependency directories or scratch files."""
+
+from typing import Final
+
+RULES: Final = (
+    "Unless the task asks for it, do not delete, skip or weaken tests, and do not change what the check runs"
+    " (its scripts, test configuration or CI workflows). If a test fails, fix the code. Leave no secrets,"
+    " dependency directories or scratch files in the change. Each of these needs a person's approval."
+)
