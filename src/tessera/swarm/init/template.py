@@ -129,6 +129,7 @@ def _landing(choices: Choices, detected: Detected) -> str:
             "preflight", "require" if is_detected else None, "start no agent if the check already fails"
         ),
         _setting("timeout_seconds", 1_800, "for one run of the check"),
+        _setting("gates", True, "hold back weakened checks, secrets and dependency directories"),
         _setting("into", choices.into, "the branch that work lands in"),
         _setting("strategy", "squash", 'one commit per task; or "merge" or "rebase"'),
         _setting("hooks", True, "run the repository's commit hooks"),
