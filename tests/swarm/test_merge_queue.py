@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import Unavailable
+from tessera.swarm import blockers
+from tessera.swarm.landing import schedule
 from tessera.swarm.lifecycle import tasks
 from tests.swarm.landings import (
     LANDINGS,
@@ -84,12 +86,13 @@ def test_a_conflict_with_a_broken_branch_is_no_conflict(project: Project) -> Non
     assert project.git("show", "main:shared") == "theirs"
 
 
-def test_a_check_that_fails_once_blames_no_branch(project: Project, tmp_path: Path) -> None:
-    start, branches = project.git("rev-parse", "main"), independent(4)
+@pytest.mark.parametrize("count", [1, 4])
+def test_a_check_that_fails_once_blames_no_branch(project: Project, tmp_path: Path, count: int) -> None:
+    start, branches = project.git("rev-parse", "main"), independent(count)
     check = RecordedCheck(tmp_path, f"! mkdir {tmp_path}/failed")
     finish(project, branches)
 
-    land(project, check=check.command)
+    assert "the check is flaky" in land(project, check=check.command)
 
     assert sent_back(project, *branches) == set()
     check.assert_only_passed_trees(project, since=start)
@@ -117,6 +120,34 @@ def test_a_target_that_fails_and_a_branch_that_fixes_it(project: Project, tmp_pa
 
     assert sent_back(project, *branches) == set()
     check.assert_only_passed_trees(project, since=start)
+
+
+def test_partial_fixes_that_arrive_apart_land_together(project, tmp_path, monkeypatch):
+    monkeypatch.setattr(blockers, "RETRY_SECONDS", 600)
+    start, check = project.git("rev-parse", "main"), RecordedCheck(tmp_path, "test -e a && test -e b")
+
+    with lander(project, check=check.command):
+        for name in ("cancelled", "a"):
+            finish(project, {name: {name: "text"}})
+            until(lambda name=name: project.store.task(f"land:{name}").not_before, "the branch to be blocked")
+        project.store.cancel("land:cancelled", "Not wanted.")
+        finish(project, {"b": {"b": "text"}})
+        until(lambda: project.store.counts().queues[LANDINGS].done == 2, "both to land")
+
+    assert files(project) == {"a", "b"}
+    check.assert_only_passed_trees(project, since=start)
+
+
+def test_a_fix_that_met_an_outage_is_checked_again(project, tmp_path, monkeypatch):
+    monkeypatch.setattr(schedule, "PAUSE_SECONDS_MIN", 3)
+    finish(project, {"fix": {"fix": "text"}})
+
+    with lander(project, check=f"test -e fix && test -e {tmp_path}/online"):
+        until(lambda: blockers.open_questions(project.store, LANDINGS), "the branch to be blocked")
+        (tmp_path / "online").touch()
+        until(lambda: project.outputs("land:fix"), "the fix to land")
+
+    assert files(project) == {"fix"}
 
 
 @pytest.mark.parametrize("how", ["cancelled", "lease lost"])

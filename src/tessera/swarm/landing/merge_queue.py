@@ -11,46 +11,34 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.swarm import blockers
-from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.blockers import Blocked
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.landing import advances
+from tessera.swarm.landing import advances, blame
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.landing.schedule import Action, Schedule
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed
-from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.transcript import recording
 from tessera.worker import Failed, Stopped
 
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
 STORE_RETRY_SECONDS: Final = 1.0
 MERGES_KEPT_MAX: Final = 1_000
-RECHECK_SECONDS: Final = 10.0  # the shortest time between two checks of a failing target
-
-
-@dataclass
-class _BrokenTarget:
-    """A commit of the target branch that already fails the check before anything is merged."""
-
-    commit: str
-    failure: CheckFailure
-    recheck_at_us: int
-    tried: dict[str, CheckFailure] = field(default_factory=dict)  # branches' commits that did not fix it
 
 
 @dataclass
@@ -87,12 +75,11 @@ class MergeQueue:
         self._runtime = runtime
         self._stepping = threading.Lock()
         self._results: dict[Candidate, Outcome | Exception | None] = {}  # None while waiting
-        self._suspects: list[Candidate] = []  # these have failed the check together
-        self._alone: set[str] = set()  # branches' commits, one of which got its whole batch rejected
-        self._broken: _BrokenTarget | None = None
+        self._schedule = Schedule[CheckFailure]()
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
         self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
         self._passed: set[str] = set()  # commits that have passed the check since the target last moved
+        self._failed: dict[str, CheckFailure] = {}  # by commit, to recognize a flaky check
 
     def land(self, candidate: Candidate) -> Outcome:
         """Add a branch to the merge queue, and block until its outcome is decided."""
@@ -126,10 +113,10 @@ class MergeQueue:
                 self._results[candidate] = result
 
     def _step(self) -> None:
-        """Check one batch of branches, then merge it into the target branch or bisect the failure."""
+        """Take the schedule's next action."""
         group: list[Candidate] = []
         try:
-            if not self._suspects:
+            if not {*self._schedule.suspects} & {*_ids(self._waiting())} and not self._schedule.blocked:
                 self._turns.wait_for_more(lambda: len(self._waiting()))
             if not (group := self._waiting()):
                 return
@@ -137,19 +124,29 @@ class MergeQueue:
                 self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
                 return
             base = self._destination.base()
-            group = self._choose(self._without_landed(group, base), base)
-            batch = self._merge(group, base) if group else None
-            if batch is not None and batch.tips:
-                self._check_and_land(batch)
+            if not (group := self._without_landed(group, base)):
+                return
+            self._schedule = self._schedule.at(base.commit, self._now())
+            action, chosen = self._schedule.next(_ids(group), self._now())
+            group = [candidate for candidate in group if candidate.context.lease.task_id in chosen]
+            match action:
+                case Action.TRY:
+                    self._try(group, base)
+                case Action.CHECK_TARGET:
+                    started, failure = self._now(), self._check(base.commit, group, is_merged=False)
+                    self._schedule = self._schedule.target_checked(chosen, failure, started, self._now())
+                case Action.RECALL:
+                    started, back = self._now(), self._turns.recall(chosen, lambda: _ids(self._waiting()))
+                    self._schedule = self._schedule.recalled(back, started, self._now())
+                case Action.BLAME:
+                    self._blame(group[0])
         except Stopped:
             pass  # a branch was withdrawn, so the next step builds the batch without it
         except Failed as error:  # a rejected push or a killed check; only a single branch can be blamed
-            self._suspects, commits = [], {candidate.work.commit for candidate in group}
-            if len(group) == 1 or commits <= self._alone:
+            if len(group) == 1 or self._schedule.rejected.issuperset(_ids(group)):
                 self._decide(group, error)
-            self._alone |= commits
+            self._schedule = self._schedule.aborted(_ids(group))
         except (Blocked, GitError, GitKilled) as error:
-            self._suspects = []
             self._decide(group, error)
         except (Unavailable, RateLimited):  # the store; retry for as long as the leases last
             self._runtime.sleep(STORE_RETRY_SECONDS)
@@ -174,15 +171,8 @@ class MergeQueue:
             self._conclude(landed)
         return [candidate for candidate in group if candidate not in landed]
 
-    def _choose(self, waiting: list[Candidate], base: Base) -> list[Candidate]:
-        """Return the branches to check next."""
-        self._suspects = [candidate for candidate in self._suspects if candidate in waiting]
-        if waiting and self._is_broken(base, waiting):  # bisection is useless, but one branch may be the fix
-            return waiting[:1]
-        if self._suspects:
-            return self._suspects[: max(1, len(self._suspects) // 2)]
-        alone = [c for c in waiting if c.work.commit in self._alone]
-        return alone[:1] or waiting
+    def _now(self) -> float:
+        return self._runtime.elapsed_us() / SECOND_US
 
     def _merge(self, group: Sequence[Candidate], base: Base) -> _Batch:
         """Merge each branch in `group` onto `base` in turn, and return the resulting batch.
@@ -192,6 +182,7 @@ class MergeQueue:
         """
         if len(self._merged) > MERGES_KEPT_MAX:
             self._merged.clear()
+            self._failed.clear()
         batch, tip = _Batch(base, {}), base.commit
         with self._checker.worktree(tip) as worktree:
             for candidate in group:
@@ -228,24 +219,24 @@ class MergeQueue:
         merged = self._merged[tip, work.commit]
         return hold_git_programs(self._repository, candidate, tip, merged) or merged
 
-    def _check_and_land(self, batch: _Batch) -> None:
-        group = list(batch.tips)
-        failure = self._broken.tried.get(group[0].work.commit) if self._broken else None
-        if failure is None and batch.tip not in (batch.base.tip, *self._passed):
-            failure = self._check(batch.tip, group)
-            if failure is None:
-                self._passed.add(batch.tip)
-        if failure is None:
-            self._advance(batch)
-        elif len(group) > 1:
-            self._say(f"the check fails on {len(group)} branches together: bisecting")
-            self._suspects = group
-        elif group[0] in self._unticked:  # its agent could do nothing about that
-            self._suspects = []
-            self._ticks.give_up(group[0])
-        else:
-            self._suspects = []
-            self._blame(group[0], failure, batch.base)
+    def _try(self, chosen: Sequence[Candidate], base: Base) -> None:
+        """Merge and check the `chosen` branches, and land them if they pass."""
+        started, batch = self._now(), self._merge(chosen, base)
+        if not (group := list(batch.tips)):
+            return
+        if batch.tip not in (base.tip, *self._passed):
+            if failure := self._check(batch.tip, group):
+                self._failed[batch.tip], now = failure, self._now()
+                if len(group) < len(chosen):  # choosing them again would leave out the same branches
+                    self._schedule = self._schedule.failed(_ids(chosen), failure, now, now)
+                self._schedule = self._schedule.failed(_ids(group), failure, started, now)
+                if len(group) > 1 and self._schedule.target_failure is None:
+                    self._say(f"the check fails on {len(group)} branches together: bisecting")
+                return
+            self._passed.add(batch.tip)
+            if earlier := self._failed.pop(batch.tip, None):
+                self._say(blame.flaky(batch.tip, earlier))
+        self._advance(batch)
 
     def _advance(self, batch: _Batch) -> None:
         group, base = list(batch.tips), batch.base.commit
@@ -275,56 +266,16 @@ class MergeQueue:
             label = label_for([candidate.title for candidate in group] if is_merged else [subject])
             return self._checker.run(commit, lambda: any(map(_is_withdrawn, group)), label=label)
 
-    def _is_broken(self, base: Base, group: Sequence[Candidate]) -> bool:
-        """Return True if the target branch at `base` is known to fail the check.
-
-        A known failure is rechecked from time to time, so this may run the check.
-        """
-        if self._broken is not None and self._broken.commit != base.commit:
-            self._broken = None
-        if self._broken is not None and self._runtime.elapsed_us() >= self._broken.recheck_at_us:
-            self._check_base(base, group)
-        return self._broken is not None
-
-    def _check_base(self, base: Base, group: Sequence[Candidate]) -> None:
-        started_us = self._runtime.elapsed_us()
-        failure = self._check(base.commit, group, is_merged=False)
-        now_us, previous = self._runtime.elapsed_us(), self._broken
-        recheck_at_us = now_us + max(int(RECHECK_SECONDS * SECOND_US), 2 * (now_us - started_us))
-        tried = previous.tried if previous and failure and failure.is_like(previous.failure) else {}
-        self._broken = _BrokenTarget(base.commit, failure, recheck_at_us, tried) if failure else None
-
-    def _blame(self, candidate: Candidate, failure: CheckFailure, base: Base) -> None:
-        """Handle a failed check, depending on whether the target branch also fails on its own.
-
-        - If the target branch passes, return the `candidate` branch to its agent.
-        - If it fails with the same error, ask a person.
-        - If it fails with a different error, the agent's task may be to fix the target branch. Give the agent
-          one more try before asking a person.
-        """
-        if self._broken is None:
-            self._check_base(base, [candidate])
-        broken = self._broken
-        if broken is not None:
-            broken.tried[candidate.work.commit] = failure
-            # A branch that changes the failure gets one more try, because the fix may be its task.
-            deserves_retry = not (
-                Cause.MERGE_QUEUE in candidate.causes
-                or failure.is_like(broken.failure)
-                or broken.failure.cannot_run
-            )
-            if not deserves_retry and not blockers.was_answered(candidate.context, Kind.TARGET_FAILS):
-                where = f"{self._repository.target}, even without this branch"
-                advice = "Fix that, or give any answer to this question to send the task back to an agent."
-                if broken.failure.cannot_run:
-                    advice += (
-                        " The check has no git-ignored files unless [workspace] installs or copies them."
-                    )
-                self._decide(
-                    [candidate], Blocked(Kind.TARGET_FAILS, f"{broken.failure.describe(where)}\n{advice}")
-                )
-                return
-        self._decide([candidate], NeedsChanges(failure.describe("the merged state")))
+    def _blame(self, candidate: Candidate) -> None:
+        """Send a branch that fails the check back to its agent, or make it wait for a failing target."""
+        schedule, branch, blocked = self._schedule, candidate.context.lease.task_id, None
+        if candidate in self._unticked:  # its agent could do nothing about that
+            self._ticks.give_up(candidate)
+        else:
+            failure = schedule.failures[frozenset([branch])]
+            blocked = blame.on_target(candidate, failure, self._repository.target, schedule.target_failure)
+            self._decide([candidate], blocked or NeedsChanges(failure.describe("the merged state")))
+        self._schedule = schedule.left(branch, is_blocked=blocked is not None)
 
     def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:
         """Report success for each merged branch, so that its pending call to `land` returns.
@@ -335,14 +286,18 @@ class MergeQueue:
                 Omit it unless the commits in `landed` are consecutive.
         """
         self._destination.forget([candidate.work for candidate in landed])
-        self._alone.difference_update(candidate.work.commit for candidate in landed)
         target, pushed_to = self._repository.target, self._destination.pushed_to
         for candidate, commit in landed.items():
             work, git = candidate.work, self._repository.clone.git
             file_count = len(git.changed_files(before, commit)) if before and work.includes else None
+            self._schedule = self._schedule.left(candidate.context.lease.task_id)
             self._ticks.update_file(commit, candidate)
             self._decide([candidate], Landed(commit, target, work.branch, pushed_to, file_count))
             before = before and commit
+
+
+def _ids(group: Sequence[Candidate]) -> list[str]:
+    return [candidate.context.lease.task_id for candidate in group]
 
 
 def _is_withdrawn(candidate: Candidate) -> bool:

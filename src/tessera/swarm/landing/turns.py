@@ -7,7 +7,7 @@ at least one sees the other's lease before it starts merging, and backs off.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -16,6 +16,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
+from tessera.swarm.blockers import BACKOFF_SECONDS_MAX
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.spec import WorkerSpec
 
@@ -91,6 +92,27 @@ class Turns:
                 or now_us - started_us > GATHER_SECONDS_MAX * SECOND_US
             ):
                 return
+
+    def recall(self, task_ids: Sequence[str], waiting: Callable[[], list[str]]) -> list[str]:
+        """End the delays of blocked merge tasks, and wait until they are back or the batch is full.
+
+        `waiting` returns the ids of the tasks in the merge queue. Return its last result.
+        """
+        until_us = self._runtime.elapsed_us() + (BACKOFF_SECONDS_MAX + QUIET_SECONDS) * SECOND_US
+        while 0 < len(present := waiting()) < self._batch_size and self._runtime.elapsed_us() < until_us:
+            expected = False
+            for task_id in {*task_ids}.difference(present):
+                with suppress(
+                    Forbidden, NotFound, ScopeDenied
+                ):  # without the right to edit, it is only later
+                    task = self._store.task(task_id)
+                    expected |= task.state in ("ready", "leased")
+                    if task.state == "ready" and task.not_before:
+                        self._store.edit_tasks([task_id], delay_seconds=0)
+            if not expected:
+                break
+            self._runtime.sleep(POLL_SECONDS)
+        return present
 
     def _expects_more(self, count: int) -> bool:
         with suppress(Forbidden, NotFound, ScopeDenied):

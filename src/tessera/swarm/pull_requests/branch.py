@@ -11,19 +11,18 @@ import msgspec
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.safe_text import visible
-from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import provenance, submodules
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
+from tessera.swarm.landing import blame
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
-from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.runners.commit_message import with_trailers
 
@@ -47,6 +46,7 @@ class Branches:
         self._checker = checker
         self._history = History(repository, say)
         self._runtime = runtime
+        self._say = say
         self._failures: dict[str, tuple[int, CheckFailure]] = {}  # by tree, with the time of expiry
 
     def fetch(self, branch: str) -> str | None:
@@ -178,15 +178,13 @@ class Branches:
         """
         if (failure := self._failure(candidate, commit)) is None:
             return None
-        if (broken := self._failure(candidate, tip)) is not None:
-            is_hopeless = (
-                Cause.MERGE_QUEUE in candidate.causes or failure.is_like(broken) or broken.cannot_run
-            )
-            if is_hopeless and not blockers.was_answered(candidate.context, Kind.TARGET_FAILS):
-                where = f"{self._repository.target}, even without this branch"
-                advice = "Fix that, or give any answer to this question to send the task back to an agent."
-                raise Blocked(Kind.TARGET_FAILS, f"{broken.describe(where)}\n{advice}")
-        self._failures.pop(self.tree(commit), None)  # the check may be flaky
+        broken = self._failure(candidate, tip)
+        if blocked := blame.on_target(candidate, failure, self._repository.target, broken):
+            raise blocked
+        self._failures.pop(self.tree(commit), None)
+        if broken is None and self._failure(candidate, commit) is None:
+            self._say(blame.flaky(commit, failure))
+            return None
         return failure.describe("the merged state")
 
     def share(self, commit: str) -> None:

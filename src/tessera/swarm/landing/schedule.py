@@ -1,0 +1,129 @@
+"""Decide what the merge queue does next, from the results of its checks. This module has no side effects.
+
+Why: docs/decisions/swarm.md#the-merge-queue
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from typing import Final, Generic, Self, TypeVar
+
+# A failure may be caused by an outage, so checks are repeated while the target fails.
+PAUSE_SECONDS_MIN: Final = 10.0
+PAUSE_SECONDS_MAX: Final = 1_800.0
+Failure = TypeVar("Failure")
+
+
+class Action(Enum):
+    """What to do with some branches."""
+
+    TRY = auto()  # merge and check them, and land them if they pass
+    CHECK_TARGET = auto()  # on its own, while they wait
+    RECALL = auto()  # bring them back into the queue
+    BLAME = auto()  # the branch leaves the queue: it is sent back, or blocked if the target fails too
+
+
+@dataclass(frozen=True)
+class Schedule(Generic[Failure]):
+    """What is known about one commit of the target and the branches that wait for it. Times are seconds."""
+
+    target: str = ""
+    target_failure: Failure | None = None
+    recheck_target_at: float = 0
+    failures: Mapping[frozenset[str], Failure] = field(default_factory=dict)  # by the branches checked
+    suspects: Sequence[str] = ()  # the last branches that failed together
+    passes_without: str | None = None  # the branch after whose failure the target has passed
+    culprit: str | None = None  # that branch, once it has failed again
+    rejected: frozenset[str] = frozenset()  # their batch ended without a result, such as by a rejected push
+    blocked: frozenset[str] = frozenset()  # they have left the queue to wait for a failing target
+    # While the target fails, a round tries each branch alone and all of them together.
+    round: int = 0
+    round_seconds: float = 0
+    next_round_at: float = 0
+
+    def next(self, waiting: Sequence[str], now: float) -> tuple[Action, Sequence[str]]:
+        """Return the next action and its branches. `waiting` is not empty, and starts with the oldest."""
+        if self.target_failure is not None:
+            return (Action.CHECK_TARGET, waiting) if now >= self.recheck_target_at else self._repair(waiting)
+        if not (suspects := [branch for branch in self.suspects if branch in waiting]):
+            return Action.TRY, [branch for branch in waiting if branch in self.rejected][:1] or waiting
+        if len(suspects) > 1 or frozenset(suspects) not in self.failures:
+            return Action.TRY, suspects[: max(1, len(suspects) // 2)]
+        if suspects[0] != self.passes_without:
+            return Action.CHECK_TARGET, suspects
+        return Action.BLAME if suspects[0] == self.culprit else Action.TRY, suspects  # it may be flaky
+
+    def _repair(self, waiting: Sequence[str]) -> tuple[Action, Sequence[str]]:
+        """Search for branches that fix the target. Bisection cannot find them."""
+        combined = {branch for group in self.failures if len(group) > 1 for branch in group}
+        groups = [waiting[:1]]
+        if not combined.issuperset(waiting):
+            if absent := self.blocked.difference(waiting):
+                return Action.RECALL, sorted(absent)
+            groups.insert(0, waiting)
+        elif self.round and self.blocked.issubset(waiting):  # one broken branch must not block the others
+            omitted = sorted(waiting)[self.round % len(waiting)]
+            groups.insert(0, [branch for branch in waiting if branch != omitted])
+        untried = [group for group in groups if group and frozenset(group) not in self.failures]
+        return (Action.TRY, untried[0]) if untried else (Action.BLAME, waiting[:1])
+
+    def at(self, target: str, now: float) -> Self:
+        """Forget the results that a new commit of the target, or the passing of time, has outdated."""
+        if target != self.target:
+            return type(self)(target, suspects=self.suspects, rejected=self.rejected)
+        if self.target_failure is not None and self.failures and now >= self.next_round_at:
+            return replace(self, failures={}, round=self.round + 1, round_seconds=0)
+        return self
+
+    def failed(self, group: Sequence[str], failure: Failure, started: float, now: float) -> Self:
+        """Record that `group` has failed the check."""
+        return replace(
+            self,
+            failures={**self.failures, frozenset(group): failure},
+            suspects=group,
+            culprit=self.passes_without if list(group) == [self.passes_without] else None,
+            round_seconds=self.round_seconds + now - started,
+            next_round_at=now + _pause(self.round_seconds + now - started),
+        )
+
+    def target_checked(
+        self, group: Sequence[str], failure: Failure | None, started: float, now: float
+    ) -> Self:
+        """Record the result of the target on its own, for which `group` has waited."""
+        if failure is not None:
+            return replace(
+                self,
+                target_failure=failure,
+                recheck_target_at=now + _pause(now - started),
+                next_round_at=self.next_round_at + now - started,
+            )
+        if self.target_failure is not None:  # an outage has ended
+            return type(self)(self.target, rejected=self.rejected)
+        return replace(self, passes_without=group[0])
+
+    def recalled(self, waiting: Collection[str], started: float, now: float) -> Self:
+        """Stop expecting the blocked branches that have not come back."""
+        blocked = self.blocked.intersection(waiting)
+        return replace(self, blocked=blocked, next_round_at=self.next_round_at + now - started)
+
+    def aborted(self, group: Collection[str]) -> Self:
+        """Record that `group` could not be checked or pushed. Its branches are then tried one by one."""
+        return replace(self, suspects=(), rejected=self.rejected.union(group))
+
+    def left(self, branch: str, *, is_blocked: bool = False) -> Self:
+        """Record that `branch` has landed, was sent back, or waits outside the queue for a failing target."""
+        if is_blocked:
+            return replace(self, blocked=self.blocked | {branch})
+        return replace(
+            self,
+            failures={group: each for group, each in self.failures.items() if branch not in group},
+            passes_without=None,
+            blocked=self.blocked - {branch},
+            rejected=self.rejected - {branch},
+        )
+
+
+def _pause(busy_seconds: float) -> float:
+    return min(max(PAUSE_SECONDS_MIN, 2 * busy_seconds), PAUSE_SECONDS_MAX)
