@@ -276,7 +276,7 @@ def test_work_that_comes_after_a_merge_is_kept(project: Project, swarm: ForgeSwa
         "a",
     )
     assert project.git("show", f"{pull['head']['ref']}-later:a") == "2"
-    assert remote_refs(swarm) == [f"refs/tessera/finished/{commit}"]
+    assert remote_refs(swarm) == []
     assert commit in team.comments(pull["number"])[-1]["body"]
     assert (len(team.pulls()), team.files()["a"]) == (1, "1\n")
 

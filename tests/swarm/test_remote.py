@@ -16,10 +16,12 @@ from tests.swarm.landings import (
     files,
     finish,
     land,
+    lander,
     outcome,
     problem,
 )
 from tests.swarm.project import Project
+from tests.system.agents.waiting import until
 
 BRANCH = {"a": {"a.txt": "agent"}}
 
@@ -252,15 +254,24 @@ def test_a_branch_that_the_remote_rejects_does_not_take_its_batch_along(
     assert outcome(project, "a")["landed"] == remote.head()
 
 
-def test_a_remote_that_accepts_only_branches(project: Project, remote: SharedRemote) -> None:
-    """One machine does not need the refs by which work travels between machines."""
-    project.write_config({"command": "touch a.txt"}, landing={"push": "origin"})
-    remote.hook("update", "case $1 in refs/heads/*) ;; *) echo 'Only branches.'; exit 1;; esac")
+def test_unchecked_work_is_published_only_while_another_clone_needs_it(project, remote, tmp_path):
+    def published():
+        return remote.git("for-each-ref", "--format=%(refname)", "refs/tessera").split()
+
+    project.write_config({"command": "touch $TESSERA_TASK_ID"}, landing={"push": "origin", "check": "false"})
+    remote.hook("update", f"echo $1 >> {tmp_path}/pushed")
     project.task("a")
+    project.run("up", "--drain", code=1)
+    assert not (tmp_path / "pushed").exists()
 
-    project.run("up", "--drain")
+    project.task("b")
+    project.store.claim("fixes", "claude-1@elsewhere:/project")
+    with lander(project, push="origin", check="false"):
+        assert until(published, "the push") == [f"refs/tessera/finished/{project.outputs('a')[0]['commit']}"]
 
-    assert remote.files() == {"a.txt"}
+    project.store.cancel("land:a", "Not wanted.")
+    with lander(project, push="origin", check="false"):
+        until(lambda: not published(), "the ref to be deleted")
 
 
 def test_an_empty_remote_gets_the_branch(project: Project, remote: SharedRemote) -> None:

@@ -24,7 +24,8 @@ from tessera.service import lifecycle
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.supervisor import leftovers, other_clones, parts, web_ui_key
+from tessera.swarm.lifecycle import other_clones
+from tessera.swarm.supervisor import leftovers, parts, web_ui_key
 from tessera.swarm.supervisor.processes import Part
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.testing import World

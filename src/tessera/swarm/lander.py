@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
+from tessera.core.errors import TesseraError
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.swarm.attestation.attester import Attester
 from tessera.swarm.forges.model import Forge
+from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
 from tessera.swarm.landing.check import Checker
@@ -21,7 +24,7 @@ from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Pipeline, Stage, Target
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
-from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle import sharing, tasks
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.review.loader import review_stage
 from tessera.swarm.spec import WorkerSpec
@@ -29,6 +32,8 @@ from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Worker
 from tessera.worker.reports import Listener
+
+RECONCILE_US: Final = 30 * SECOND_US
 
 
 @contextmanager
@@ -103,7 +108,14 @@ def create_worker(
         with recording.attempt(context, known_secrets.of_worker(spec)):
             return pipeline(lease, context)
 
+    reconcile_at_us = 0
+
     async def may_claim() -> float:
+        nonlocal reconcile_at_us
+        if runtime.elapsed_us() >= reconcile_at_us:
+            reconcile_at_us = runtime.elapsed_us() + RECONCILE_US
+            with suppress(GitError, GitKilled, OSError, TesseraError):  # landings report such problems
+                await asyncio.to_thread(sharing.reconcile, store, repository, spec.queues)
         if attester.is_due:
             await asyncio.to_thread(attester.retry)
         return await turns.may_claim()

@@ -172,7 +172,7 @@ def relocate(released: Path) -> None:
         connection.execute("update progress set checkpoint = replace(checkpoint, ?, ?)", (old, str(released)))
 
 
-@pytest.mark.parametrize("released", thorough(LATER), indirect=True)
+@pytest.mark.parametrize("released", LATER, indirect=True)
 def test_a_stopped_swarm_continues(released: Path) -> None:
     """Conversations resume in their worktrees, every branch lands once, and the task list is not repeated."""
     relocate(released)

@@ -161,11 +161,10 @@ class Remote:
             self._git.fetch(self.name, WORK_REFS + commit)
         return self._clone.import_commit(commit)
 
-    def delete_work(self, commits: Collection[str]) -> None:
-        """Delete the temporary remote refs that shared `commits` with other machines. Ignore failures."""
+    def delete_work(self, commits: Collection[str]) -> bool:
+        """Delete the remote refs that shared `commits` with other machines. Return False if that fails."""
         refspecs = [f":{WORK_REFS}{commit}" for commit in commits]
-        if refspecs:
-            self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
+        return not refspecs or self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
 
     def delete_branch(self, branch: str, commit: str) -> None:
         """Delete `branch` on the remote, provided that it still points to `commit`. Ignore failures."""

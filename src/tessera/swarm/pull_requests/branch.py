@@ -21,7 +21,7 @@ from tessera.swarm.landing import blame
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
 from tessera.swarm.landing.pipeline import Candidate
-from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle import sharing, tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.runners.commit_message import with_trailers
@@ -187,14 +187,13 @@ class Branches:
             return None
         return failure.describe("the merged state")
 
-    def share(self, commit: str) -> None:
-        """Push `commit` to a hidden ref on the remote, so that an agent on any machine can fetch it.
-
-        The ref survives if the pull request's branch is rewritten or deleted.
-        """
+    def share(self, candidate: Candidate, commit: str) -> None:
+        """Keep a pull request's `commit` available wherever its work is, even if its branch is rewritten."""
+        work = candidate.work
+        push = work.commit != work.base and not sharing.is_private(self._repository, work.commit)
         self._repository.clone.export_commit(commit)
         try:
-            self._remote.push_work(commit)
+            sharing.offer(self._repository, candidate.task.task_id, commit, push=push)
         except GitError as error:
             raise Blocked(Kind.REMOTE, f"cannot push to {self._remote.label}: {error}") from error
 

@@ -10,7 +10,6 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Strategy
 from tessera.swarm.forges.model import MergeRefused, PullRequest
 from tessera.swarm.git import provenance
-from tessera.swarm.git.remote import WORK_REFS
 from tessera.swarm.landing.history import message_of
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, Landed, Outcome, Postponed, Refused
@@ -155,7 +154,7 @@ def _keep_later_work(visit: Visit, pull_request: PullRequest) -> None:
     branch = visit.services.repository.branches.publish(f"{pull_request.branch}-later", commit)
     text = (
         "This was merged while the agent was working on feedback. Its later changes are not merged."
-        f" To get them: `git fetch origin {WORK_REFS}{commit}`"
+        f" They are on the local branch `{branch}` ({commit}), in the clone that runs Tessera."
     )
     texts.comment_once(visit.forge, pull_request.number, "later", candidate.task.task_id, text)
     visit.services.say(

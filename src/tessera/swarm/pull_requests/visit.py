@@ -85,13 +85,13 @@ class Visit:
     def record_for_agent(self, *delivered: str) -> Record:
         """Prepare to return the pull request to the agent for changes.
 
-        Push its head to a temporary ref for the agent to fetch. Return the pull request's details, to go in
+        Keep its head for the agent. Return the pull request's details, to go in
         the agent's next task. `delivered` holds the ids of the feedback sent with that task, which is
         recorded so that it is not sent again.
         """
         record = self.state.record
         if record.head is not None:
-            self.branches.share(record.head)
+            self.branches.share(self.candidate, record.head)
         return msgspec.structs.replace(
             record,
             handled=tuple(sorted({*self.handled, *delivered})),

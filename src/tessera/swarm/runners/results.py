@@ -16,6 +16,7 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.lifecycle import sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Work, fitted, output_for, shortened_answer, split_brief, title_of
 from tessera.swarm.runners import commit_check, commit_message, task_prompt
@@ -44,8 +45,8 @@ def finish(
 ) -> None:
     """Commit a finished agent's changes, and copy the commit to a branch in the user's repository.
 
-    The commit and the agent's final `answer` are recorded in `saved`, the task's checkpoint. If a remote is
-    configured, the commit is also pushed.
+    The commit and the agent's final `answer` are recorded in `saved`, the task's checkpoint. If other
+    machines need it, the commit is also pushed.
 
     Raise `Failed` if the agent gave up or its changes are rejected. Raise `Blocked` for a problem on this
     machine, such as a full disk.
@@ -82,7 +83,7 @@ def finish(
         raise
     blockers.resolve(context)
     if commit != place.base:
-        _share(repository, commit, title, say)
+        _share(repository, context, commit, title, say)
     elif ignored := _new_ignored_files(worktree):
         example = visible(ignored[0])
         say(f"{title}: nothing to land. The worktree has only files that git ignores, such as {example}")
@@ -123,14 +124,18 @@ def _new_ignored_files(worktree: Worktree) -> list[str]:
     return [name for name in worktree.ignored_files() if name not in known]
 
 
-def _share(repository: Repository, commit: str, title: str, say: Callable[[str], object]) -> None:
-    """Push `commit` to the configured remote, if any, so that other machines can fetch it.
+def _share(
+    repository: Repository, context: Context, commit: str, title: str, say: Callable[[str], object]
+) -> None:
+    """Push `commit` to the configured remote if other machines need it.
 
     A failed push only prints a warning, because this machine can still merge the commit.
     """
     if repository.remote is not None:
+        store, lease = context.store, context.lease
+        push = repository.lands_elsewhere or sharing.has_other_machines(store, repository, [lease.queue])
         try:
-            repository.remote.push_work(commit)
+            sharing.offer(repository, lease.task_id, commit, push=push)
         except GitError as error:
             say(
                 f"warning: only this machine can land '{title}', because the push of its work failed: {error}"

@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import hashlib
-import platform
 import socket
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from tessera.core.limits import WORKER_CHARS_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.settings import from_environ
 from tessera.swarm.config import Agents, Budget, Swarm
+from tessera.swarm.lifecycle.other_clones import worker_name
 from tessera.swarm.spec import WorkerSpec
 from tessera.wake import Client, WakeError, gita_registry
 
 POLL_SECONDS: Final = 2  # between an idle agent's claims
 LIVE_POLLS_PER_SECOND: Final = 4  # for all sessions of a block together, because each has its own worker
-_HASH_CHARS: Final = 8  # at the end of a worker name that was too long
 
 
 def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
@@ -28,7 +25,7 @@ def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
     """
     return [
         WorkerSpec(
-            _worker_name(name, root),
+            worker_name(name, root),
             str(root),
             tuple(block.all_queues),
             block,
@@ -59,7 +56,7 @@ def named_agents(swarm: Swarm) -> Iterator[tuple[str, Agents]]:
 def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
     """Return the configuration of the merge worker, which merges finished tasks from all queues."""
     return WorkerSpec(
-        _worker_name(f"landing-{swarm.queues[0]}", root),
+        worker_name(f"landing-{swarm.queues[0]}", root),
         str(root),
         tuple(swarm.queues),
         budgets=swarm.budgets,
@@ -111,20 +108,6 @@ def is_free(port: int) -> bool:
     return True
 
 
-def location_of(worker: str) -> str | None:
-    """Return the `HOST:PATH` part of a worker name such as `claude-1@laptop:/src/app`, or None.
-
-    `tessera up` gives its workers names of this form.
-    """
-    location = worker.partition("@")[2]
-    return location if ":/" in location else None
-
-
-def is_own(worker: str, root: Path) -> bool:
-    """Return True if `worker` is the name of a `tessera up` worker for this machine and checkout."""
-    return worker == _worker_name(worker.partition("@")[0], root)
-
-
 def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
     """Return the other `[[agents]]` sections whose interrupted tasks the worker for `block` may resume.
 
@@ -141,11 +124,3 @@ def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
         and other is not block
         and {*other.all_queues} & {*block.all_queues}
     )
-
-
-def _worker_name(name: str, root: Path) -> str:
-    """Append the host name and checkout path to `name`, so that no two swarms share a worker name."""
-    full = f"{name}@{platform.node()}:{root}"
-    if len(full) <= WORKER_CHARS_MAX:
-        return full
-    return full[: WORKER_CHARS_MAX - _HASH_CHARS] + hashlib.sha256(full.encode()).hexdigest()[:_HASH_CHARS]

@@ -20,19 +20,12 @@ from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
+from tessera.swarm.lifecycle import other_clones, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.task_status import Status
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.sandbox import choice
-from tessera.swarm.supervisor import (
-    last_target,
-    leftovers,
-    other_clones,
-    parts,
-    reported,
-    summary,
-    web_ui_key,
-)
+from tessera.swarm.supervisor import last_target, leftovers, parts, reported, summary, web_ui_key
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
@@ -136,6 +129,8 @@ class RunningSwarm:
             last_target.record(self._repository, self._swarm.queues, self._store.counts().as_of)
         self._warn_of_other_clones()
         self._sync_checkout()
+        with suppress(GitError, OSError):
+            sharing.reconcile(self._store, self._repository, self._swarm.queues)
         return self._summarize(listed) and not self._has_lost_forge
 
     def _define_queues(self) -> None:
@@ -225,7 +220,9 @@ class RunningSwarm:
 
     def _clean_up_after_all(self) -> None:
         leftovers.collect(self._store, self._repository, self._workspaces)
-        leftovers.release_leases(self._store, lambda worker: parts.is_own(worker, self._repository.root))
+        leftovers.release_leases(
+            self._store, lambda worker: other_clones.is_own(worker, self._repository.root)
+        )
 
     def _warn_of_other_clones(self) -> None:
         if self._repository.remote is None:

@@ -76,6 +76,10 @@ def agent_worker(
     repository = Repository(Path(spec.repository), spec.landing, say, spec.forge)
     if not spec.is_supervised:
         repository.checkout.commit_of(repository.target)
+        location = store_env.get("TESSERA_STORE", "").removeprefix("sqlite:///")
+        repository.lands_elsewhere = (
+            "://" in location or repository.root not in Path(location).resolve().parents
+        )
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
     for queue in spec.queues if spec.lands else ():
         landing_tasks.define_queue_for(store, queue)

@@ -1,4 +1,4 @@
-"""Detect other clones of the repository that work on the same queues, so the user can be warned.
+"""Detect other clones of the repository that work on the same queues.
 
 Without `push` under `[landing]` in `swarm.toml`, each clone merges its tasks into its own local branch. The
 work then ends up split between the clones.
@@ -6,13 +6,40 @@ work then ends up split between the clones.
 
 from __future__ import annotations
 
+import hashlib
+import platform
 from collections.abc import Iterable, Sequence
 from pathlib import Path
+from typing import Final
 
+from tessera.core.limits import WORKER_CHARS_MAX
 from tessera.library import Tessera
 from tessera.swarm.config import FILE
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.supervisor import parts
+
+_HASH_CHARS: Final = 8  # at the end of a worker name that was too long
+
+
+def worker_name(name: str, root: Path) -> str:
+    """Append the host name and checkout path to `name`, so that no two swarms share a worker name."""
+    full = f"{name}@{platform.node()}:{root}"
+    if len(full) <= WORKER_CHARS_MAX:
+        return full
+    return full[: WORKER_CHARS_MAX - _HASH_CHARS] + hashlib.sha256(full.encode()).hexdigest()[:_HASH_CHARS]
+
+
+def location_of(worker: str) -> str | None:
+    """Return the `HOST:PATH` part of a worker name such as `claude-1@laptop:/src/app`, or None.
+
+    `tessera up` gives its workers names of this form.
+    """
+    location = worker.partition("@")[2]
+    return location if ":/" in location else None
+
+
+def is_own(worker: str, root: Path) -> bool:
+    """Return True if `worker` is the name of a `tessera up` worker for this machine and checkout."""
+    return worker == worker_name(worker.partition("@")[0], root)
 
 
 def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str]:
@@ -23,7 +50,7 @@ def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str
         for worker in store.workers()
         if any(task.queue in names and task.expires_at > now for task in worker.tasks)
     )
-    return _foreign(busy, root)
+    return foreign(busy, root)
 
 
 def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) -> set[str]:
@@ -37,7 +64,7 @@ def active_since(store: Tessera, queues: Sequence[str], root: Path, since: str) 
         for task in store.find_tasks(queue=queue, since=since, sort="changed").tasks
         if task.worker is not None and task.state in ("leased", "done")
     )
-    return _foreign(recent, root)
+    return foreign(recent, root)
 
 
 def explanation(locations: Iterable[str]) -> str:
@@ -53,6 +80,7 @@ def explanation(locations: Iterable[str]) -> str:
     )
 
 
-def _foreign(workers: Iterable[str], root: Path) -> set[str]:
-    locations = (parts.location_of(worker) for worker in workers if not parts.is_own(worker, root))
+def foreign(workers: Iterable[str], root: Path) -> set[str]:
+    """Return the clones other than `root` in which `workers` run, as `HOST:PATH`."""
+    locations = (location_of(worker) for worker in workers if not is_own(worker, root))
     return {location for location in locations if location}
