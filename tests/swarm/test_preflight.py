@@ -10,8 +10,13 @@ from pathlib import Path
 import pytest
 
 from tessera.core.safe_text import last_lines
+from tessera.swarm import config
 from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import Worktrees
+from tessera.swarm.landing.check import Checker
+from tessera.swarm.processes import launcher
+from tessera.swarm.workspace.workspaces import Workspaces
 from tests.support.waiting import until
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import Project
@@ -126,7 +131,9 @@ def test_ctrl_c_interrupts_the_preflight(project: Project, tmp_path: Path, step:
     if step == "fetch":
         add_remote(project)
         project.git("config", "remote.origin.uploadpack", f"{hang}; git-upload-pack")
-    project.write_config(COMMAND, landing={"push": "origin"} if step == "fetch" else {"check": hang})
+    project.write_config(
+        COMMAND, landing={"push": "origin"} if step == "fetch" else {"check": f"seq 2; {hang}"}
+    )
     project.task("a")
     flags = ["--drain"] if step == "check" else []  # an interrupted drain has failed
     with project.start("up", *flags) as swarm:
@@ -136,7 +143,9 @@ def test_ctrl_c_interrupts_the_preflight(project: Project, tmp_path: Path, step:
             assert swarm.wait(60) == len(flags)
         finally:
             started.unlink()
-        assert "stopped before any agent started" in swarm.stderr.read()
+        output = swarm.stderr.read()
+    assert "stopped before any agent started" in output
+    assert bool(re.search(r"was interrupted. Its last output:\s+1\s+2", output)) == (step == "check")
     assert project.store.task("a").attempts == 0
 
 
@@ -170,3 +179,33 @@ def test_the_remote_is_compared_and_followed(project: Project, cli: InProcess, t
     output = cli.run("up", "--drain", code=1)
     assert "cannot fetch main from origin, so no agent was started" in output
     assert "does not appear to be a git repository" in output
+
+
+def test_nothing_passes_without_a_check(project: Project, cli: InProcess) -> None:
+    project.write_config(COMMAND)
+    for _ in range(2):
+        output = cli.run("up", "--drain")
+        assert "nothing was tested" in output
+        assert "passed" not in output
+
+
+def test_a_silent_check_shows_its_last_output(
+    project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The check ends only once its output has been reported."""
+    monkeypatch.setattr(launcher, "SILENCE_SECONDS", 0)
+    log = tmp_path / "log"
+    check = f"echo 55 failing; until grep -qx '55 failing' {log}; do sleep 0.05; done"
+    repository = Repository(project.path, config.Landing(check=check, timeout_seconds=60))
+    checker = Checker(repository, Workspaces(repository, config.Workspace(), print), log.write_text)
+    assert checker.run(repository.local_target()) is None
+    assert "the check is still running, and has been silent" in log.read_text()
+
+
+@pytest.mark.parametrize("setup", [None, "cat ~/data"])
+def test_advice_about_the_sandbox_is_not_for_agents(project: Project, setup: str | None) -> None:
+    repository = Repository(project.path, config.Landing(check="cat ~/data"))
+    workspaces = Workspaces.open(repository, config.Workspace(setup=setup), config.Sandbox(), print)
+    failure = Checker(repository, workspaces).run(repository.local_target())
+    assert "[sandbox]" in failure.hint
+    assert "[sandbox]" not in failure.describe("the merged state")

@@ -46,11 +46,12 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
     assert "sandbox: bubblewrap\n  Files: only the workspace" in output
     assert f"No such file or directory\n(exit code 1)\n{choice.HINT}" in output
     assert "Files: only the workspace" in cli.run("doctor")
-    assert f"exit code 1 and printed nothing\n{choice.HINT}" in report(
-        sandbox=BUBBLEWRAP, workspace={"setup": f"test -e {data}"}
+    assert f"No such file or directory\n{choice.HINT}" in report(
+        sandbox=BUBBLEWRAP, workspace={"setup": f"cat {data}"}
     )
     output = report(sandbox={"read": [str(data), "absent"]})
     assert "outside\n(exit code 9)" in output
+    assert choice.HINT not in output
     for text in (output, " ".join(cli.run("doctor").split())):
         assert "`read` under [sandbox] lists absent, which does not exist" in text
     project.write_config(COMMAND, sandbox={"network": "localhost:1"})

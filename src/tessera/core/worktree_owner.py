@@ -1,6 +1,6 @@
 """Find the user's git checkout that an agent's worktree belongs to.
 
-Agents' worktrees are kept outside the checkout, in Tessera's state directory.
+Agents' worktrees are kept outside the checkout, in `~/tessera-worktrees` or in Tessera's state directory.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 REPOSITORIES: Final = "repositories"  # in Tessera's state directory, with one directory for each checkout
+VISIBLE_HOME: Final = "tessera-worktrees"  # also has one for each checkout, if the state directory is hidden
 OWNER_FILE: Final = "checkout"  # in each of those; contains the path of the checkout's git directory
 
 
@@ -33,7 +34,7 @@ def git_directory_of_owner(directory: Path) -> Path | None:
     Return None if `directory` is not inside an agent's worktree.
     """
     for parent in directory.parents:
-        if parent.parts[-3:-1] == ("tessera", REPOSITORIES):
+        if parent.parts[-3:-1] == ("tessera", REPOSITORIES) or parent.parent.name == VISIBLE_HOME:
             with suppress(OSError):
                 return Path(os.fsdecode((parent / OWNER_FILE).read_bytes()))
     return None

@@ -183,7 +183,7 @@ def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> I
     if worktree is not None and worktrees.task_of(worktree) == task_id and not worktree.is_empty():
         yield worktree
         return
-    locations = (repository.clone.state, repository.root / CONTROL_DIRECTORY)
+    locations = (*repository.clone.areas, repository.root / CONTROL_DIRECTORY)
     if not any(map(path.resolve().is_relative_to, locations)):
         raise NotFound(
             f"the conversation of {task_id} is in another repository, or on another machine:"

@@ -102,7 +102,7 @@ class Home:
 
     def trust_worktree(self, name: str) -> set[str]:
         """Record the answer to Claude Code's trust dialog for a worktree. Return the new entries."""
-        code = "from tessera.swarm.git.repository import *; print(Repository(Path()).clone.state)"
+        code = "from tessera.swarm.git.repository import *; print(Repository(Path()).clone.areas[0])"
         keys = {f"{self.run('python', '-c', code).strip()}/worktrees/{name}"}
         settings = json.loads((self.path / ".claude.json").read_text())
         settings["projects"] |= {key: {"hasTrustDialogAccepted": True} for key in keys}
@@ -199,7 +199,7 @@ trust_level = "trusted"
 
     def worktrees(self) -> list[Path]:
         """Return the worktrees of agents, without the one in which branches are checked."""
-        found = self.path.glob(".local/state/tessera/repositories/*/worktrees/*")
+        found = self.path.glob("tessera-worktrees/*/worktrees/*")
         return [path for path in found if path.name != "landing"]
 
     def close(self) -> None:

@@ -192,7 +192,7 @@ class AgentRepository:
         """Remove the lock files that killed git processes have left."""
         for name in (*untrusted_files.names(self.path, "."), *untrusted_files.files(self.path, "refs")):
             found = untrusted_files.status(self.path, name) if name.endswith(".lock") else None
-            if found and not stale_locks.may_be_held(self.path / name, found.st_mtime, [self._clone.state]):
+            if found and not stale_locks.may_be_held(self.path / name, found.st_mtime, self._clone.areas):
                 untrusted_files.remove(self.path, name)
 
     def _write_packed_refs(self, refs: dict[str, str]) -> None:

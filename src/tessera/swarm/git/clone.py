@@ -48,6 +48,7 @@ class Clone:
     """Tessera's private, bare clone of the user's repository. Agents' worktrees belong to it.
 
     Attributes:
+        areas: The directories that may hold worktrees. New ones go in the first.
         user_settings: A copy of all the git settings in effect in the user's checkout.
         format_settings: The settings that describe the repository's format and its file system.
         inherited_config: A config file that passes the checkout's repository-specific git settings on to
@@ -64,12 +65,13 @@ class Clone:
         """
         self._checkout = checkout
         self.state = state_directory.ensure(checkout)
+        self.areas = state_directory.areas(self.state)
         self.git_dir = self.state / "git"
         self.git = Git(self.git_dir, None, checkout.git.env, self.remove_stale_locks)
         self.inherited_config = self.git_dir / (_PUBLIC_CONFIG if hides_credentials else _INHERITED_CONFIG)
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():
-                say(f"agents work in a private clone of this repository, in {self.state}")
+                say(f"agents work in a private clone of this repository, in {self.areas[0]}")
                 self._create(lock)
             self._copy_settings()
 
@@ -162,7 +164,7 @@ class Clone:
         """Remove the lock files that killed git processes left in the clone."""
         patterns = ("*.lock", "packed-refs.new", "refs/**/*.lock", "worktrees/*/*.lock", "objects/*.lock")
         locks = [lock for pattern in patterns for lock in stale_locks.find(self.git_dir, pattern)]
-        stale_locks.remove(locks, [self.state])
+        stale_locks.remove(locks, self.areas)
 
     def _create(self, lock: int) -> None:
         partial = self.state / "git.partial"

@@ -160,7 +160,7 @@ class Repository:
 
     def explain_worktree_error(self, error: Exception) -> str:
         """Describe a failure to create or write a worktree, and what to do about it."""
-        state = self.clone.state
+        state = self.clone.areas[0]
         if self.is_disk_full(error):
             free_mb = shutil.disk_usage(state).free / 1e6
             return (

@@ -10,13 +10,14 @@ import re
 import shutil
 import stat
 from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
 from tessera.core.runtime import real_runtime
-from tessera.core.worktree_owner import OWNER_FILE, REPOSITORIES
+from tessera.core.worktree_owner import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
 from tessera.swarm.git.checkout import Checkout
 
 SANDBOX_FILE: Final = "sandbox.json"  # in the state directory; exists while the sandbox is on
@@ -29,6 +30,39 @@ def state_home() -> Path:
     configured = os.environ.get("XDG_STATE_HOME", "")
     home = Path(configured) if os.path.isabs(configured) else Path.home() / ".local" / "state"
     return home.resolve() / "tessera"
+
+
+def visible_part(path: Path) -> Path:
+    """Return `path` up to its first component that starts with a dot."""
+    return Path(*takewhile(lambda part: not part.startswith("."), path.parts))
+
+
+def worktrees_home() -> Path:
+    """Return the directory with the worktrees of all checkouts, by default `~/tessera-worktrees`.
+
+    It is next to the hidden directory that contains the state. If the state is not hidden, or that place is
+    shared with other users or is a project's checkout, the worktrees stay with the state.
+
+    Why: docs/decisions/swarm.md#worktrees-have-a-visible-path
+    """
+    state = state_home()
+    parent = visible_part(state)
+    home = parent / VISIBLE_HOME
+    is_new = not os.path.lexists(home)
+    with suppress(OSError):
+        found = (parent if is_new else home).lstat()
+        is_own = (
+            found.st_uid == os.geteuid() and stat.S_ISDIR(found.st_mode) and not found.st_mode & stat.S_IWOTH
+        )
+        is_project = (parent / ".git").exists() and parent != Path.home().resolve()
+        if parent != state and is_own and (not is_new or (os.access(parent, os.W_OK) and not is_project)):
+            return home
+    return state / REPOSITORIES
+
+
+def homes() -> tuple[Path, Path]:
+    """Return the directories with the state and the worktrees of all checkouts."""
+    return state_home(), worktrees_home()
 
 
 def signing_directory() -> Path:
@@ -47,6 +81,14 @@ def find(checkout: Checkout) -> Path | None:
     return directory if directory.is_dir() and not is_copy else None
 
 
+def areas(state: Path | None) -> list[Path]:
+    """Return the directories that may hold a checkout's worktrees, given its state directory, if any.
+
+    New worktrees go in the first. Earlier releases kept all of them in the state directory.
+    """
+    return list(dict.fromkeys([worktrees_home() / state.name, state])) if state else []
+
+
 def ensure(checkout: Checkout) -> Path:
     """Return a checkout's state directory, creating it if necessary."""
     pointer = checkout.git_dir / _POINTER
@@ -58,15 +100,21 @@ def ensure(checkout: Checkout) -> Path:
             directory = state_home() / REPOSITORIES / name
             directory.mkdir(mode=0o700, parents=True)
             _write(pointer, name)
-        if _read(directory / OWNER_FILE) != str(checkout.git_dir):
-            _write(directory / OWNER_FILE, str(checkout.git_dir))
+        for area in areas(directory):
+            area.parent.mkdir(mode=0o700, exist_ok=True)
+            area.mkdir(mode=0o700, exist_ok=True)
+            if _read(area / OWNER_FILE) != str(checkout.git_dir):
+                area.chmod(0o700)  # a running swarm may have recreated it after the user deleted it
+                _write(area / OWNER_FILE, str(checkout.git_dir))
     return directory
 
 
 def remove(checkout: Checkout) -> None:
-    """Delete a checkout's state directory with everything in it."""
-    if directory := find(checkout):
-        remove_tree(directory)
+    """Delete a checkout's state directory and its worktrees."""
+    for area in areas(find(checkout)):
+        remove_tree(area)
+    with suppress(OSError):  # other checkouts use it
+        worktrees_home().rmdir()
     pointer = checkout.git_dir / _POINTER
     pointer.unlink(missing_ok=True)
     pointer.with_suffix(".lock").unlink(missing_ok=True)

@@ -55,6 +55,7 @@ class Worktree:
 
     Attributes:
         name: The name of the worktree's directory, which is unique in the clone.
+        area: The directory, shared with other worktrees, that contains `path` and `private`.
         path: The directory with the files.
         git_dir: Tessera's git directory for the worktree. It is deleted with the worktree, so it is also the
             place for Tessera's notes about the worktree.
@@ -67,9 +68,12 @@ class Worktree:
 
     def __init__(self, clone: Clone, name: str) -> None:
         self.name = name
-        self.path = clone.state / "worktrees" / name
+        # Conversations and virtual environments contain a worktree's path, so an existing one never moves.
+        is_with_state = any((clone.state / kind / name).exists() for kind in ("worktrees", "private"))
+        self.area = clone.state if is_with_state else clone.areas[0]
+        self.path = self.area / "worktrees" / name
         self.git_dir = clone.git_dir / "worktrees" / name
-        self.private = clone.state / "private" / name
+        self.private = self.area / "private" / name
         self.agent = AgentRepository(clone, self.private / "git", self.git_dir)
         self._guard = self.git_dir / "tessera-guard" / "git"
         env = clone.worktree_environment() | {"GIT_EXEC_PATH": str(self._guard.parent)}

@@ -11,6 +11,7 @@ import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
@@ -75,12 +76,12 @@ class Worktrees:
         return None
 
     def begin(
-        self, task_id: str, attempt: int, base: str, reuse: Worktree | None = None, *, named: str = ""
+        self, task_id: str, attempt: int, base: str, reuse: Worktree | None = None, *, at: Path | None = None
     ) -> tuple[Worktree, TaskBranch]:
         """Start an attempt on a new branch at the commit `base`, in a new worktree or in `reuse`.
 
-        A new worktree is called `TASK+ATTEMPT`. Pass `named` to choose another name, which is used unless it
-        is taken.
+        A new worktree is called `TASK+ATTEMPT`. Pass `at` to recreate it at the path of an earlier worktree,
+        unless that is taken.
         """
         name = name_of(task_id)
         used = {branch.rpartition("/")[2] for branch in self._branches.of_task(name)}
@@ -88,7 +89,10 @@ class Worktrees:
             attempt += 1
         branch = f"{self._branches.prefix()}{name}/{attempt}"
         if reuse is None:
-            named = named if named and not self.find(named) else f"{name}+{attempt}"
+            named = f"{name}+{attempt}"
+            if at and not self.find(at.name):
+                at.mkdir(parents=True, exist_ok=True)  # selects the worktree's area
+                named = at.name
             worktree = self.add(named, base, branch=branch, task_id=task_id)
         else:
             worktree = reuse

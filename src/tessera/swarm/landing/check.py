@@ -42,6 +42,11 @@ class CheckFailure:
         """True if the check command never started, because setup failed or the shell could not run it."""
         return self.in_setup or self.code in CANNOT_RUN
 
+    @property
+    def hint(self) -> str:
+        """Advice for the user, on a new line, if the sandbox may have caused the failure. Otherwise empty."""
+        return choice.hint_for(self.output) if self.in_sandbox else ""
+
     def is_like(self, other: CheckFailure) -> bool:
         """Return True if both failures appear to have the same cause."""
         return (self.headline, self.code, cause_of(self.output)) == (
@@ -53,10 +58,9 @@ class CheckFailure:
     def describe(self, where: str) -> str:
         """Return the failure as text. `where` names what was checked, such as "the merged state"."""
         ending = "" if self.code is None else f"\n(exit code {self.code})"
-        hint = f"\n{choice.HINT}" if self.in_sandbox else ""
         if not (self.output.strip() or ending):
-            return f"{self.headline} on {where}, and prints nothing.{hint}"
-        return f"{self.headline} on {where}:\n\n{self.output}{ending}{hint}"
+            return f"{self.headline} on {where}, and prints nothing."
+        return f"{self.headline} on {where}:\n\n{self.output}{ending}"
 
 
 def label_for(titles: Sequence[str]) -> str:
@@ -72,7 +76,7 @@ class Checker:
         self, repository: Repository, workspaces: Workspaces, say: Callable[[str], object] | None = None
     ) -> None:
         """Create a checker. `say` receives a progress line as each setup or check command starts."""
-        self._say = say
+        self._say = say or (lambda _: None)
         self._repository = repository
         self._workspaces = workspaces
 
@@ -117,10 +121,14 @@ class Checker:
                 self._announce(label, "the check", settings.check)
                 launcher = self._workspaces.launcher(worktree)
                 result = launcher.run(
-                    settings.check, timeout=settings.timeout_seconds, should_stop=should_stop, label="check"
+                    settings.check,
+                    timeout=settings.timeout_seconds,
+                    should_stop=should_stop,
+                    label="check",
+                    say=lambda text: self._say(f"{label}: the check {text}"),
                 )
             except SetupFailed as failure:
-                return CheckFailure("setup fails", str(failure), in_setup=True)
+                return CheckFailure("setup fails", failure.cause, in_setup=True, in_sandbox=in_sandbox)
             finally:
                 self._workspaces.release(worktree)
         if result.timed_out:
@@ -132,7 +140,7 @@ class Checker:
         return failed if result.code else None
 
     def _announce(self, label: str, phase: str, command: str | None) -> None:
-        if command and self._say is not None:
+        if command:
             self._say(f"{label}: running {phase} `{shortened(command, SHOWN_CHARS)}`")
 
     def _reset(self, commit: str) -> Worktree:
@@ -141,11 +149,12 @@ class Checker:
             self._workspaces.release(worktree)  # the last check may have been killed
             for name in ("home", "tmp"):  # in a sandbox, an earlier branch could write anything there
                 remove_tree(worktree.private / name)
-            with suppress(GitError, OSError):
-                worktree.discard_agent()
-                worktree.repair_link()
-                worktree.reset(commit)
-                worktree.git.run("clean", "--quiet", "-ffdx")
-                return worktree
+            if worktree.area == self._repository.clone.areas[0]:  # or else an earlier release created it
+                with suppress(GitError, OSError):
+                    worktree.discard_agent()
+                    worktree.repair_link()
+                    worktree.reset(commit)
+                    worktree.git.run("clean", "--quiet", "-ffdx")
+                    return worktree
             worktrees.discard(worktree)
         return worktrees.add(CHECK_WORKTREE, commit)

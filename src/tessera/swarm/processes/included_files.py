@@ -23,7 +23,7 @@ from tessera.core.open_stores import open_stores
 from tessera.core.store_urls import DEFAULT_STORE
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import Git
-from tessera.swarm.git.state_directory import state_home
+from tessera.swarm.git.state_directory import homes
 from tessera.swarm.git.worktree import Worktree
 
 FILE: Final = ".worktreeinclude"
@@ -78,7 +78,7 @@ def _private_paths(root: Path) -> tuple[str, ...]:
     """
     configured = filter(None, map(os.environ.get, ("TESSERA_STORE", "TESSERA_KEY_FILE")))
     opened = open_stores()
-    paths = [root / DEFAULT_STORE, state_home(), *(Path(path).resolve() for path in (*configured, *opened))]
+    paths = [root / DEFAULT_STORE, *homes(), *(Path(path).resolve() for path in (*configured, *opened))]
     return tuple(str(path) for path in paths if path.is_relative_to(root))
 
 

@@ -19,6 +19,7 @@ from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.limits import SECOND_US
 from tessera.core.redaction import excerpt
 from tessera.core.runtime import real_runtime
+from tessera.core.safe_text import last_lines
 from tessera.core.terminal_text import strip_escapes
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
@@ -29,6 +30,8 @@ from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
 from tessera.worker import Stopped
 
 OUTPUT_BYTES_MAX: Final = 20_000  # only the end of a command's output is kept
+SILENCE_SECONDS: Final = 60.0  # without output, after which the last output is shown
+SHOWN_CHARS_MAX: Final = 1_500
 POLL_SECONDS: Final = 0.1
 SERVER_POLL_SECONDS: Final = 1.0
 NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
@@ -126,6 +129,7 @@ class Launcher:
         keep_children: bool = False,
         log: Path | None = None,
         label: str = "",
+        say: Callable[[str], object] = lambda _: None,
     ) -> CommandResult:
         """Run a command to its end, and then terminate the processes that it left running.
 
@@ -142,6 +146,7 @@ class Launcher:
                 process exits.
             log: A file that receives all output. Default: a temporary file.
             label: What the transcript calls the command, such as "setup".
+            say: Receives a message with the last output if the command falls silent or is interrupted.
 
         Raises:
             Stopped: `should_stop` returned True, and the command was terminated.
@@ -155,7 +160,7 @@ class Launcher:
             log.open("w+b") if log else tempfile.TemporaryFile() as output,
             recorder.stream("output", label, output),
         ):
-            result = self._run(argv, env, output, timeout, should_stop, keep_children=keep_children)
+            result = self._run(argv, env, output, timeout, should_stop, say, keep_children=keep_children)
         ending = f"did not finish within {timeout:g} seconds" if result.timed_out else ""
         recorder.add_exit(None if result.timed_out else result.code, label, ending)
         return result
@@ -167,6 +172,7 @@ class Launcher:
         output: IO[bytes],
         timeout: float,
         should_stop: Callable[[], bool],
+        say: Callable[[str], object],
         *,
         keep_children: bool,
     ) -> CommandResult:
@@ -180,7 +186,7 @@ class Launcher:
             if not keep_children:
                 cleanup.callback(strays.end_scope, self.worktree.path, scope)
             cleanup.callback(process.stop, strays.GRACE_SECONDS)
-            if not _wait(process, timeout, should_stop):
+            if not _wait(process, output, timeout, should_stop, say):
                 return CommandResult(process.stop(strays.GRACE_SECONDS), _tail(output), timed_out=True)
             if not keep_children:
                 return CommandResult(process.reap(), _tail(output))
@@ -209,16 +215,34 @@ class Launcher:
         return os.pathsep.join(str(self.worktree.path / entry) for entry in os.get_exec_path(env))
 
 
-def _wait(process: ChildProcess, timeout: float, should_stop: Callable[[], bool]) -> bool:
+def _wait(
+    process: ChildProcess,
+    output: IO[bytes],
+    timeout: float,
+    should_stop: Callable[[], bool],
+    say: Callable[[str], object],
+) -> bool:
     """Wait for a process to exit. Return False on timeout, and raise `Stopped` if `should_stop` says so."""
     runtime = real_runtime()
     deadline_us = runtime.elapsed_us() + timeout * SECOND_US
+    size, report_at_us = -1, deadline_us
     while not process.wait(POLL_SECONDS):
         if should_stop():
+            say(f"was interrupted. {_last_output(output)}")
             raise Stopped
+        if (written := os.fstat(output.fileno()).st_size) != size:
+            size, report_at_us = written, runtime.elapsed_us() + SILENCE_SECONDS * SECOND_US
+        elif report_at_us <= runtime.elapsed_us() < deadline_us:
+            say(f"is still running, and has been silent for {SILENCE_SECONDS:g} s. {_last_output(output)}")
+            report_at_us = deadline_us
         if runtime.elapsed_us() >= deadline_us:
             return False
     return True
+
+
+def _last_output(output: IO[bytes]) -> str:
+    text = last_lines(_tail(output), SHOWN_CHARS_MAX)
+    return f"Its last output:\n{text}" if text else "It has printed nothing."
 
 
 def _reap_after_group(process: ChildProcess) -> None:

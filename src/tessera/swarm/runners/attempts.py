@@ -80,7 +80,7 @@ class Attempts:
         whose conversation the new attempt continues.
         """
         lease, repository = context.lease, self.repository
-        named = Path(author.worktree.path).name if author else ""
+        at = Path(author.worktree.path) if author else None
         base = earlier_work.starting_point(repository)
         works, notes = earlier_work.needed_by(context, repository, base)
         last = _task_of_last_attempt(context, previous)
@@ -90,7 +90,7 @@ class Attempts:
             earlier = repository.branches.of_task(name_of(last.task_id))
             repository.clone.refresh()
             worktree, place = repository.worktrees.begin(
-                lease.task_id, lease.attempts, base, self.shared_worktree(), named=named
+                lease.task_id, lease.attempts, base, self.shared_worktree(), at=at
             )
         except (GitError, OSError) as error:
             message = repository.explain_worktree_error(error)
@@ -112,7 +112,7 @@ class Attempts:
                 commit for commit in merged.includes if not interrupted or commit != interrupted.commit
             ],
             rejected=rejected.commit if rejected else None,
-            continues=author.session if author and worktree.name == named else "",
+            continues=author.session if author and worktree.path == at else "",
         )
         saved.use(choice)
         situation, returned = merged.situation, split_brief(lease.brief)[1]
@@ -156,7 +156,7 @@ class Attempts:
             if not has_work:
                 raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
             introduction = "Your worktree's setup failed, perhaps because of its changes:"
-            notes.append(task_prompt.quoted(introduction, str(failure)))
+            notes.append(task_prompt.quoted(introduction, failure.cause))
         finally:
             context.shows_life(lambda: False)
         if self.workspaces.settings.setup:

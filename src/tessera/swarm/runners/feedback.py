@@ -38,7 +38,7 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
         author = checkpoint.read(store.handover(earlier.task_id).checkpoint)
         if author is not None and author.session:
             path = Path(author.worktree.path)
-            return author if path.parent == repository.clone.state / "worktrees" else None
+            return author if path.parent in [area / "worktrees" for area in repository.clone.areas] else None
     return None
 
 

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from tessera.swarm.git.state_directory import state_home
+from tessera.swarm.git.state_directory import homes
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.sandbox import toolchains
 from tessera.swarm.sandbox.policy import Access
@@ -91,6 +91,6 @@ def _is_managed(path: Path, workspaces: Workspaces) -> bool:
     writable = [root / os.path.expanduser(entry) for entry in (settings.write if settings else ())]
     return any(
         above.resolve().is_relative_to(directory.resolve())
-        for directory in (state_home(), *writable)
+        for directory in (*homes(), *writable)
         for above in (path, *path.parents)
     )

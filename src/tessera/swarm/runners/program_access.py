@@ -67,7 +67,7 @@ def program_access(
         return
     root = program_state.directory(workspaces.repository, conversation or worktree.name, name)
     readable = program_state.seed(root, program, environ, worktree.path)
-    readable += [workspaces.repository.clone.state / file for file in program.inherited_files]
+    readable += [worktree.area / file for file in program.inherited_files]
     readable += [Path(environ[key]) for key in program.path_variables if os.path.isabs(environ.get(key, ""))]
     for path in filter(None, map(shutil.which, (name, *executables))):
         readable += toolchains.of_program(Path(path).absolute(), Path.home())

@@ -13,6 +13,7 @@ from tessera.swarm import config
 from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox import entry
 from tessera.swarm.sandbox.policy import Policy
+from tessera.swarm.sandbox.short_paths import ShortPaths
 
 PYTHON: Final = (os.path.realpath(sys.executable), "-I", "-S")  # loads nothing but the standard library
 ENTRY: Final = (*PYTHON, os.path.realpath(entry.__file__))  # followed by the command
@@ -27,6 +28,7 @@ class Backend(ABC):
         """Create a backend for the `[sandbox]` settings. `say` prints warnings for the user."""
         self.settings = settings
         self.say = say
+        self._short_paths = ShortPaths()
 
     @abstractmethod
     def problem(self) -> str | None:
@@ -45,14 +47,15 @@ class Backend(ABC):
         return True
 
     def temporary_directory(self, policy: Policy) -> Path:
-        """Return the path at which a sandboxed process sees its temporary directory, `policy.temporary`."""
-        return policy.temporary
+        """Return the sandbox's `TMPDIR`: a path to `policy.temporary`, short enough for Unix sockets."""
+        return self._short_paths.temporary_directory(policy)
 
-    def release(self, directory: Path) -> None:  # noqa: B027 - most backends hold nothing
+    def release(self, directory: Path) -> None:
         """Free this backend's resources, such as a network proxy, for the worktree at `directory`.
 
         Call this after the worktree's processes have ended.
         """
+        self._short_paths.release(directory)
 
 
 def deferred(env: Mapping[str, str]) -> dict[str, str]:

@@ -79,6 +79,7 @@ class Bubblewrap(Backend):
 
     def release(self, directory: Path) -> None:
         """Stop the network proxy of the worktree at `directory`, and close its network namespace."""
+        super().release(directory)
         self._networks.release(directory)
 
     def describe(self) -> list[str]:
@@ -93,11 +94,12 @@ class Bubblewrap(Backend):
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the path at which a sandboxed process sees its temporary directory, usually `/var/tmp`.
 
-        If `policy` already uses `/var/tmp` or a path inside it, return the real path, `policy.temporary`.
+        If `policy` already uses `/var/tmp` or a path inside it, return another short path.
         """
         # A mount point inside the writable temporary directory could be swapped for a symbolic link.
         is_taken = any(path.is_relative_to(TEMPORARY) for path in (*policy.paths, *policy.links))
-        return policy.temporary if is_taken or policy.mode_of(TEMPORARY) is not Mode.HIDDEN else TEMPORARY
+        is_free = not is_taken and policy.mode_of(TEMPORARY) is Mode.HIDDEN
+        return TEMPORARY if is_free else super().temporary_directory(policy)
 
     def _describe_network(self) -> str:
         network = self.settings.network
@@ -118,6 +120,9 @@ class Bubblewrap(Backend):
             yield from ("--symlink", target, str(link))
         if self.temporary_directory(policy) == TEMPORARY:
             yield from ("--bind", str(policy.temporary), str(TEMPORARY))
+        else:
+            holder = str(self._short_paths.holder(policy))
+            yield from ("--ro-bind", holder, holder)
         # Otherwise a write to a hidden path would seem to succeed.
         for path in (*covers, *(() if Path("/") in policy.paths else ("/",))):
             yield from ("--remount-ro", str(path))

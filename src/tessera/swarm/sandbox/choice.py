@@ -8,6 +8,7 @@ the `[sandbox]` section from `swarm.toml` does not turn it off.
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +36,17 @@ HINT: Final = (
     "The command ran in a sandbox, with a private home directory and few environment variables."
     f" If it needs more, extend `read`, `write`, `env` or `network` under [sandbox] in {config.FILE}."
 )
+_DENIAL: Final = re.compile(
+    r"(?im:permission denied|not permitted|read-only file system|no such file|(:|command) not found$"
+    r"|connection refused|network is unreachable|(not|n't|failed to) (resolve|connect)|name resolution|tunnel"
+    r"|environment variable|unbound variable|(is|parameter) not set|no matching distribution|cannot open)"
+    r"|\bE(ACCES|PERM|ROFS|NOENT|CONNREFUSED|NOTFOUND|AI_AGAIN|40[134])\b|KeyError: '[A-Z_]+'"
+)
+
+
+def hint_for(output: str) -> str:
+    """Return a line break and `HINT` if a failed command's output suggests a denial, or else nothing."""
+    return f"\n{HINT}" if _DENIAL.search(output) else ""
 
 
 def remember(state: Path, settings: config.Sandbox) -> None:

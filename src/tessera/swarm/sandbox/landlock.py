@@ -14,7 +14,6 @@ from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox.backend import PYTHON, Backend, deferred
 from tessera.swarm.sandbox.landlock_entry import kernel, main
 from tessera.swarm.sandbox.policy import Mode, Policy
-from tessera.swarm.sandbox.short_paths import ShortPaths
 
 DEVICES: Final = (
     "/dev/null",
@@ -46,7 +45,6 @@ class Landlock(Backend):
     def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
         super().__init__(settings, say)
         self._abi = kernel.landlock_abi()
-        self._short_paths = ShortPaths()
 
     def problem(self) -> str | None:
         """Return why Landlock cannot enforce the settings on this machine, or None if it can.
@@ -93,20 +91,6 @@ class Landlock(Backend):
     def isolates_sockets(self) -> bool:
         """Return True if the kernel can restrict Unix sockets by path."""
         return self._abi >= kernel.ABI_RESOLVE_UNIX
-
-    def temporary_directory(self, policy: Policy) -> Path:
-        """Return a short path to the sandbox's temporary directory, for use as `TMPDIR`.
-
-        Programs create Unix sockets there, and a socket's path is limited to 107 bytes.
-        """
-        return self._short_paths.temporary_directory(policy)
-
-    def release(self, directory: Path) -> None:
-        """Clean up after the last sandboxed command in the worktree at `directory`.
-
-        This removes the short alias that was created for the worktree's `TMPDIR`.
-        """
-        self._short_paths.release(directory)
 
 
 def _rules(policy: Policy) -> Iterator[tuple[str, Path | str]]:

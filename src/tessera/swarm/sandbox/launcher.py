@@ -17,7 +17,7 @@ from tessera.core.child_process import ChildProcess
 from tessera.core.runtime import real_runtime
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.git.state_directory import signing_directory, state_home
+from tessera.swarm.git.state_directory import homes, signing_directory
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import caches, strays
 from tessera.swarm.processes.launcher import NO_VARIABLES, Command, Launcher
@@ -107,13 +107,13 @@ class SandboxLauncher(Launcher):
             return []
         path = self.worktree.path / program
         path.lstat()
-        return [] if path.is_relative_to(state_home()) else toolchains.of_program(path, Path.home())
+        return [] if any(map(path.is_relative_to, homes())) else toolchains.of_program(path, Path.home())
 
     def _policy(self, env: Mapping[str, str], program: list[Path]) -> Policy:
         """Return the sandbox policy for a command, after creating its home and temporary directories."""
         settings, access, checkout = self.sandbox.settings, self._access, self._repository.checkout
-        real_home, state, temporary = Path.home(), state_home(), self.worktree.private / "tmp"
-        tools = toolchains.find(env, real_home, state)
+        real_home, state, temporary = Path.home(), homes(), self.worktree.private / "tmp"
+        tools = toolchains.find(env, real_home, *state)
         read, write = (
             [checkout.root / os.path.expanduser(path) for path in paths]
             for paths in (settings.read, settings.write)
@@ -132,7 +132,7 @@ class SandboxLauncher(Launcher):
             (Mode.READ, [*read, *access.read, *git_read]),
             (Mode.WRITE, [*write, *access.write, *git_write]),
             (Mode.WRITE, [self.worktree.path, self.home, temporary, *shared]),
-            (Mode.HIDDEN, [state, checkout.common_dir, checkout.root / ".tessera", *self.sandbox.secrets]),
+            (Mode.HIDDEN, [*state, checkout.common_dir, checkout.root / ".tessera", *self.sandbox.secrets]),
             (Mode.HIDDEN, [signing_directory()]),
         )
         paths, links = policy.resolve((path, mode) for mode, group in rules for path in group)

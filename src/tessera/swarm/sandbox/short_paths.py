@@ -5,6 +5,7 @@ Programs create Unix sockets in `TMPDIR`, and the path of a socket is limited to
 
 from __future__ import annotations
 
+import tempfile
 import threading
 from pathlib import Path
 from typing import Final
@@ -13,6 +14,7 @@ from tessera.core.temporary_directories import TemporaryDirectory, sweep
 from tessera.swarm.sandbox.policy import Policy
 
 PREFIX: Final = "tessera-tmp-"
+PARENT_CHARS_MAX: Final = 20  # if the user's own `TMPDIR` is longer, aliases go in /tmp
 
 
 class ShortPaths:
@@ -29,8 +31,9 @@ class ShortPaths:
         """Return the directory that contains a worktree's short `TMPDIR` alias. Create it on first use."""
         with self._lock:
             if (holder := self._holders.get(policy.directory)) is None:
-                sweep(PREFIX)
-                holder = self._holders[policy.directory] = TemporaryDirectory(PREFIX)
+                parent = Path("/tmp") if len(tempfile.gettempdir()) > PARENT_CHARS_MAX else None  # noqa: S108
+                sweep(PREFIX, parent)
+                holder = self._holders[policy.directory] = TemporaryDirectory(PREFIX, parent)
                 # The link leads to the parent, because some programs reject a TMPDIR that is a link.
                 (holder.path / "private").symlink_to(policy.temporary.parent)
         return holder.path

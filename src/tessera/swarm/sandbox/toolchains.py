@@ -56,14 +56,16 @@ _PREFIX_SIGNS: Final = ("lib", "libexec", "pyvenv.cfg", "conda-meta")
 _SYSTEM_PROGRAMS: Final = ("/usr/bin", "/usr/sbin", "/bin", "/sbin")
 
 
-def find(env: Mapping[str, str], home: Path, state: Path) -> list[Path]:
+def find(env: Mapping[str, str], home: Path, *state: Path) -> list[Path]:
     """Return the system and toolchain paths that sandboxed commands must be able to read.
 
     These include the installations named by `PATH` and by variables such as `JAVA_HOME` in `env`. Paths in
-    `state`, Tessera's state directory, are ignored.
+    `state`, the directories with Tessera's state and worktrees, are ignored.
     """
     named = [*env.get("PATH", "").split(os.pathsep), *(env.get(name, "") for name in LOCATIONS)]
-    paths = [Path(path) for path in named if os.path.isabs(path) and not Path(path).is_relative_to(state)]
+    paths = [
+        Path(path) for path in named if os.path.isabs(path) and not any(map(Path(path).is_relative_to, state))
+    ]
     return [path for path in _find(tuple(paths), home) if not home.is_relative_to(path)]
 
 

@@ -8,18 +8,16 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final
 
-from tessera.swarm import config
 from tessera.swarm.processes import strays
 from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox import toolchains
 from tessera.swarm.sandbox.backend import Backend
 from tessera.swarm.sandbox.policy import Mode, Policy
-from tessera.swarm.sandbox.short_paths import ShortPaths
 
 # A script that sets the command's variables. It is not an argument, because any user can read those.
 SCRIPT: Final = "TESSERA_SANDBOX_ENV"
@@ -37,10 +35,6 @@ class Wrapper(Backend):
     """
 
     name = "wrapper"
-
-    def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
-        super().__init__(settings, say)
-        self._short_paths = ShortPaths()
 
     @cached_property
     def _program(self) -> str | None:
@@ -82,20 +76,6 @@ class Wrapper(Backend):
         return [
             f"Tessera only filters the environment. Files, processes and the network are up to {program}."
         ]
-
-    def temporary_directory(self, policy: Policy) -> Path:
-        """Return the sandbox's `TMPDIR`: a path to its temporary directory, shortened by a symbolic link.
-
-        Programs create Unix sockets there, and a socket's path is limited to 107 bytes.
-        """
-        return self._short_paths.temporary_directory(policy)
-
-    def release(self, directory: Path) -> None:
-        """Clean up after the last sandboxed command in the worktree at `directory`.
-
-        This removes the symbolic link to the worktree's temporary directory.
-        """
-        self._short_paths.release(directory)
 
 
 def _script(policy: Policy, env: Mapping[str, str]) -> Iterator[str]:

@@ -40,7 +40,8 @@ _OBSOLETE: Final = {
 
 def end_orphans(repository: Repository) -> None:
     """Terminate the processes and delete the temporary directories of workers that were killed."""
-    strays.end_of_dead_owners(repository.clone.state)
+    for area in repository.clone.areas:
+        strays.end_of_dead_owners(area)
     strays.end_of_dead_owners(repository.root / CONTROL_DIRECTORY)  # started by an earlier release
     sweep(SCRATCH_PREFIX)
 
@@ -162,7 +163,7 @@ def _unmerged_branches(
 
 
 def _worktrees(checkout: Checkout) -> Iterator[str]:
-    parents = filter(None, (state_directory.find(checkout), checkout.root / CONTROL_DIRECTORY))
+    parents = (*state_directory.areas(state_directory.find(checkout)), checkout.root / CONTROL_DIRECTORY)
     paths = sorted(path for parent in parents for path in parent.glob("worktrees/*"))
     paths = [path for path in paths if path.name != CHECK_WORKTREE]
     for path in paths[:LINES_MAX]:

@@ -23,6 +23,7 @@ from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.git.state_directory import visible_part
 from tessera.swarm.git.worktree import SIGNING_SECONDS
 from tessera.swarm.landing.check import Checker, CheckFailure
 from tessera.swarm.supervisor.processes import Signals
@@ -31,6 +32,7 @@ from tessera.worker import Failed, Stopped
 
 OUTPUT_CHARS_MAX: Final = 2_000
 _PASSED: Final = "preflight.passed"  # in the state directory: a digest of the last commit and settings
+_STALE_LOCK: Final = re.compile(r"--locked`? was (provided|passed)")
 _MISSING_DEPENDENCY: Final = re.compile(
     r"No module named|Cannot find (module|package)|not found|No such file or directory|ENOENT"
 )
@@ -131,6 +133,11 @@ class Preflight:
             f"{repository.target} on {repository.remote.label}" if repository.remote else repository.target
         )
         self._say(f"branches land in {where}, after: {landing.check or 'no check'}")
+        if visible_part(area := repository.clone.areas[0]) != area:
+            self._say(
+                f"warning: the worktrees in {area} are below a hidden directory, which breaks some tools."
+                " To avoid that, set XDG_STATE_HOME to a path in which no name starts with a dot"
+            )
         if not repository.signs:
             self._say("commits are not signed")
             return
@@ -162,7 +169,7 @@ class Preflight:
         inputs = msgspec.json.encode((commit, workspace, sandbox, landing.check, landing.timeout_seconds))
         digest = hashlib.sha256(inputs).hexdigest().encode()
         with suppress(OSError):
-            if record.read_bytes() == digest:
+            if landing.check and record.read_bytes() == digest:
                 self._say(f"preflight: skipped, because this commit of {target} has passed before")
                 return
         self._say(f"preflight: creating a fresh worktree of {target}")
@@ -176,6 +183,9 @@ class Preflight:
         if failure is not None:
             self._explain(failure)
             return
+        if not landing.check:
+            self._say(f"warning: nothing was tested: set `check` under [landing] in {FILE}")
+            return
         self._say(f"preflight: passed in {(self._runtime.elapsed_us() - started_us) / SECOND_US:.0f} s")
         with atomic_write(record, sync=False) as file:
             file.write(digest)
@@ -187,14 +197,22 @@ class Preflight:
         `preflight = "require"`, and otherwise prints a warning.
         """
         target = self._repository.target
+        if failure.in_setup and _STALE_LOCK.search(failure.output):
+            raise InvalidRequest(
+                f"no agent was started: {failure.output}\nUpdate the lock file on {target} and commit it. To"
+                f" accept stale lock files, remove `--locked` from `setup` in {FILE} (uv: use `--frozen`)"
+            )
         if failure.in_setup:
             raise InvalidRequest(
-                f"no agent was started: {failure.output}\nFix `setup` under [workspace] in {FILE}."
+                f"no agent was started: {failure.output}{failure.hint}\n"
+                f"Fix `setup` under [workspace] in {FILE}."
                 f" The setup command runs in a fresh worktree of {target}, without your uncommitted or"
                 " ignored files. To include ignored files, list them in the `copy` setting"
             )
         shortened = replace(failure, output=last_lines(failure.output, OUTPUT_CHARS_MAX))
-        text = "\n".join(filter(None, (shortened.describe(target), self._likely_cause(failure))))
+        text = "\n".join(
+            filter(None, (shortened.describe(target) + failure.hint, self._likely_cause(failure)))
+        )
         if self._repository.landing.preflight == "require":
             raise InvalidRequest(
                 f"{text}\nNo agent was started."

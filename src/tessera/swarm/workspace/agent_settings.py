@@ -51,16 +51,16 @@ def copy(repository: Repository, worktree: Worktree) -> None:
     Most files are copied into the worktree, where git ignores them. `CLAUDE.md` and `.mcp.json` are copied to
     a parent directory of all worktrees, where Claude Code also looks for them.
     """
-    checkout, state = repository.checkout, repository.clone.state
+    checkout, area = repository.checkout, worktree.area
     names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
     tracked = set(worktree.git.fields("ls-files", "-z", "--", *names))
     own_servers = _table(_claude_project(checkout), "mcpServers")
     untracked_file = {} if _MCP_SERVERS in tracked else _read_json(checkout.root / _MCP_SERVERS)
     servers = _table(untracked_file, "mcpServers") | own_servers
     servers.pop(_INSTALLED_SERVER, None)
-    with locked(state / "agent-settings.lock"):
-        _replace(state / _MCP_SERVERS, _json({"mcpServers": servers}) if servers else b"")
-        _replace(state / "CLAUDE.md", b"\n\n".join(_instructions(checkout.root, state, tracked)))
+    with locked(area / "agent-settings.lock"):
+        _replace(area / _MCP_SERVERS, _json({"mcpServers": servers}) if servers else b"")
+        _replace(area / "CLAUDE.md", b"\n\n".join(_instructions(checkout.root, area, tracked)))
 
     copies = {
         name: _read(checkout.root / name)

@@ -38,6 +38,11 @@ _RECORDED: Final = ("TESSERA_TASK_ID", "TESSERA_QUEUE", "TESSERA_KIND", "TESSERA
 class SetupFailed(Exception):
     """A worktree could not be prepared. The message names the step and its cause."""
 
+    @property
+    def cause(self) -> str:
+        """The message for an agent, without advice about settings that only the user can change."""
+        return str(self).removesuffix(f"\n{choice.HINT}")
+
 
 class _Preparation(msgspec.Struct, frozen=True):
     """A saved record of how a worktree was set up, used later to reuse the setup or tear it down."""
@@ -262,7 +267,7 @@ class Workspaces:
         output = (
             f":\n{last_lines(result.output, ERROR_CHARS_MAX)}" if result.output else " and printed nothing"
         )
-        hint = "" if self.sandbox is None else f"\n{choice.HINT}"
+        hint = "" if self.sandbox is None else choice.hint_for(result.output)
         return f"the {setting} command `{command}` {cause}{output}{hint}"
 
 

@@ -260,6 +260,7 @@ class LiveSession:
         try:
             if repository.worktrees.find(self.worktree.name) is None:
                 repository.clone.refresh()
+                self.worktree.path.mkdir(parents=True, exist_ok=True)  # keeps the worktree in its area
                 repository.worktrees.add(self.worktree.name, repository.local_target())
         except Blocked as error:
             raise InvalidRequest(str(error)) from error
