@@ -92,7 +92,10 @@ class AcpProcess:
     def check_login(self, error: acp.RequestError) -> None:
         """Raise `CannotStart` if `error` means that the agent program is not logged in."""
         if error.code == NOT_LOGGED_IN:
-            raise CannotStart(f"{self._name} is not logged in: start it once by hand to log in") from error
+            raise CannotStart(
+                f"{self._name} is not logged in: start it once by hand to log in."
+                " With a cloud provider or a proxy, add the [sandbox] lines that `tessera up` prints"
+            ) from error
 
     async def exit_report(self) -> str:
         """Return a description of how the process exited, with the end of its stderr."""

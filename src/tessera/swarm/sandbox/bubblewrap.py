@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.swarm import config
+from tessera.swarm.git.clone import content_of
 from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox import entry
 from tessera.swarm.sandbox.backend import ENTRY, Backend, deferred
@@ -29,6 +30,23 @@ _ISOLATION: Final = (
 )
 # bwrap would exit on these at once, and leave the command no time to stop. `ENTRY` restores them.
 _IGNORING_SIGNALS: Final = ("/bin/sh", "-c", 'trap "" HUP INT QUIT TERM; exec "$@"', "sh")
+
+
+def remedy(program: str, root: Path = Path("/")) -> str:
+    """Return how to let bubblewrap create namespaces on the system whose files are under `root`."""
+    if any((root / marker).exists() for marker in (".dockerenv", "run/.containerenv")):
+        return (
+            "this container forbids namespaces or mounting /proc. Start it with `--security-opt` for each of"
+            " seccomp=unconfined, apparmor=unconfined and systempaths=unconfined, which weakens its own"
+            " isolation, or rely on the container in place of the sandbox"
+        )
+    if content_of(root / "proc/sys/kernel/apparmor_restrict_unprivileged_userns").strip() == b"1":
+        return (
+            "AppArmor restricts user namespaces. Load its profile for bubblewrap: sudo apt-get install"
+            " apparmor-profiles && sudo cp /usr/share/apparmor/extra-profiles/bwrap-userns-restrict"
+            " /etc/apparmor.d/ && sudo apparmor_parser -r /etc/apparmor.d/bwrap-userns-restrict"
+        )
+    return f"allow unprivileged user namespaces for {program}"
 
 
 class Bubblewrap(Backend):
@@ -63,7 +81,7 @@ class Bubblewrap(Backend):
             return f"it does not start: {error}"
         if probe.returncode:
             cause = probe.stderr.decode(errors="replace").strip()
-            return f"it does not start ({cause}): allow unprivileged user namespaces for {self._program}"
+            return f"it does not start ({cause}): {remedy(self._program)}"
         return None if self.settings.network == "open" else self._networks.problem()
 
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:

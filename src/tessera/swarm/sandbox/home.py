@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 import tempfile
+import tomllib
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +17,8 @@ from tessera.swarm.git.state_directory import remove_tree
 # Codex runs commands in a login shell. There /etc/profile resets PATH, and the user's profile is not read.
 PATH_COPY: Final = "SANDBOX_PATH"
 _PROFILES: Final = (".profile", ".zprofile")
+_PNPM: Final = ".local/share/pnpm"
+_MISE: Final = ".config/mise/config.toml"
 
 
 def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
@@ -31,6 +35,8 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
     partial = Path(tempfile.mkdtemp(dir=private.parent))
     linked: set[Path] = set()
     for path in sorted(set(visible), key=lambda path: path.parts):
+        if path.is_relative_to(real / _PNPM):  # pnpm must be able to write its store in the private home
+            continue
         if real in path.parents and ".." not in path.parts and linked.isdisjoint(path.parents):
             link = partial / path.relative_to(real)
             link.parent.mkdir(parents=True, exist_ok=True)
@@ -39,9 +45,20 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
     for name in _PROFILES:
         if real / name not in linked:
             (partial / name).write_text(f'export PATH="${{{PATH_COPY}:-$PATH}}"\n')
+    if linked.isdisjoint([real / _MISE, *(real / _MISE).parents]):
+        _copy_mise_tools(real / _MISE, partial / _MISE)
     with suppress(OSError):  # another thread was faster
         partial.rename(private)
     remove_tree(partial)
+
+
+def _copy_mise_tools(source: Path, copy: Path) -> None:
+    """Copy the tool versions that mise's shims need. Its other settings, such as `[env]`, may be secret."""
+    with suppress(OSError, ValueError, KeyError):
+        tools = tomllib.loads(source.read_text())["tools"]
+        versions = {name: tool["version"] if isinstance(tool, dict) else tool for name, tool in tools.items()}
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copy.write_text("".join(f'tools."{name}" = {json.dumps(each)}\n' for name, each in versions.items()))
 
 
 def add_links(private: Path, real: Path, visible: Iterable[Path]) -> None:

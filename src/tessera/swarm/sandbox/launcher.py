@@ -77,7 +77,10 @@ class SandboxLauncher(Launcher):
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         requested = (*self.sandbox.settings.env, *self._access.env)
-        return variables.inherited(env, requested) | {"HOME": str(self.home)}
+        return variables.inherited(env, requested) | {
+            "HOME": str(self.home),
+            "MISE_TRUSTED_CONFIG_PATHS": "/",
+        }  # the sandbox confines what mise runs
 
     def _servers(self, identities: Iterable[str]) -> tuple[str, ...]:
         """Return the background processes that a command left running, without the sandbox's helpers.

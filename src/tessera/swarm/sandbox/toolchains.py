@@ -63,6 +63,8 @@ def find(env: Mapping[str, str], home: Path, *state: Path) -> list[Path]:
     `state`, the directories with Tessera's state and worktrees, are ignored.
     """
     named = [*env.get("PATH", "").split(os.pathsep), *(env.get(name, "") for name in LOCATIONS)]
+    pnpm = os.environ.get("PNPM_HOME") or str(home / ".local/share/pnpm")
+    named += [f"{pnpm}/{name}" for name in ("global", "nodejs", "store", ".tools")]
     paths = [
         Path(path) for path in named if os.path.isabs(path) and not any(map(Path(path).is_relative_to, state))
     ]

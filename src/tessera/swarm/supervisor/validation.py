@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
@@ -10,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EFFECT_CLASSES
 from tessera.swarm.config import FILE, Swarm
+from tessera.swarm.runners import missing_access
 from tessera.swarm.runners.programs import program
 
 if TYPE_CHECKING:
@@ -23,6 +25,8 @@ def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
 
     If a program needs an Agent Client Protocol adapter (an npm package), this installs the adapter.
     """
+    for warning in missing_access.warnings(swarm, os.environ):
+        say(f"warning: {warning}")
     for block in filter(None, (*swarm.agents, swarm.review.agent)):
         if block.live:
             from tessera.swarm.runners.live import session

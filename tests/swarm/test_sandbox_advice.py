@@ -1,0 +1,63 @@
+"""Tools that the sandbox must keep working, and advice for what it hides or needs."""
+
+import os
+import tomllib
+
+import pytest
+
+from tessera.swarm import config
+from tessera.swarm.runners import missing_access
+from tessera.swarm.sandbox.bubblewrap import remedy
+from tests.swarm.test_sandbox_launcher import prepared, script
+
+
+@pytest.mark.parametrize(
+    ("file", "advice"),
+    [
+        (".dockerenv", "--security-opt"),
+        ("proc/sys/kernel/apparmor_restrict_unprivileged_userns", "bwrap-userns-restrict"),
+        ("other", "allow unprivileged"),
+    ],
+)
+def test_the_remedy_fits_the_system(tmp_path, file, advice):
+    (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+    (tmp_path / file).write_text("1\n")
+    assert advice in remedy("bwrap", tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("environ", "expected"),
+    [
+        ({"CLAUDE_CODE_USE_BEDROCK": "1", "AWS_PROFILE": "x"}, {"env": ["AWS_PROFILE"], "read": ["~/.aws"]}),
+        ({"CLAUDE_CODE_USE_VERTEX": "1"}, {"read": ["~/.config/gcloud"]}),
+        ({"AWS_PROFILE": "x", "HTTPS_PROXY": "http://user:secret@proxy.invalid"}, {"env": ["HTTPS_PROXY"]}),
+    ],
+)
+def test_the_printed_lines_reveal_the_hidden_credentials(tmp_path, monkeypatch, environ, expected):
+    def warnings(lines):
+        swarm = config.parse(f'[[agents]]\nprogram = "claude"\n[sandbox]\n{lines}'.encode(), tmp_path)
+        return list(missing_access.warnings(swarm, {"HOME": str(tmp_path), **environ}))
+
+    monkeypatch.setenv("HOME", str(tmp_path))
+    for name in (".aws", ".config/gcloud"):
+        (tmp_path / name).mkdir(parents=True)
+    (warning,) = warnings("")
+    lines = warning.partition("\n")[2]
+    assert (tomllib.loads(lines), warnings(lines), "secret" in warning) == (expected, [], False)
+
+
+def test_global_packages_of_pnpm_and_the_versions_of_mise(project, tmp_path, monkeypatch):
+    home = tmp_path / "someone"
+    pnpm = home / ".local/share/pnpm"
+    script(pnpm / "store/v11/links/tool/cli", "echo works")
+    (pnpm / "global/v11").mkdir(parents=True)
+    (pnpm / "global/v11/tool").symlink_to(pnpm / "store/v11/links/tool")
+    script(pnpm / "bin/tool", 'exec "$(dirname "$0")/../global/v11/tool/cli"')
+    script(home / ".config/mise/config.toml", '[tools]\nnode = "22"\n[env]\nTOKEN = "secret"')
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.delenv("PNPM_HOME", raising=False)
+    monkeypatch.setenv("PATH", f"{pnpm}/bin:{os.environ['PATH']}")
+    workspaces, worktree = prepared(project)
+
+    command = "mkdir -p ~/.local/share/pnpm/store/new && tool && cat ~/.config/mise/config.toml"
+    assert workspaces.launcher(worktree).run(command, timeout=60).output == 'works\ntools."node" = "22"'
