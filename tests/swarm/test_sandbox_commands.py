@@ -39,6 +39,7 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
 
     output = report()
     assert (output.count(choice.NOTICE), "outside" in output) == (1, True)
+    assert output.count("gates: off") == 1
     assert "add a [sandbox] section" in cli.run("doctor")
     assert choice.TURNED_OFF in report(sandbox={"enabled": False})
 

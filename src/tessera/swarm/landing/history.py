@@ -12,6 +12,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import SIGNING_SECONDS, Worktree
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
+from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.runners.commit_message import INTERIM_SUBJECTS, compose, trailers_of, with_trailers
 
 FILES_SHOWN_MAX: Final = 50
@@ -44,6 +45,7 @@ class History:
 
         Return `NeedsChanges` if there are conflicts or a submodule cannot be fetched.
         """
+        squash |= Cause.GATES in candidate.causes  # its first commits may contain a secret
         work, strategy = candidate.work, "squash" if squash else self._repository.landing.strategy
         squashed = provenance.squashed_parts(self._git, work.commit, work.includes, onto, *work.bases)
         start = (

@@ -28,7 +28,7 @@ from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.landing.schedule import Action, Schedule
-from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
+from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_git_programs
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
 from tessera.swarm.lifecycle import tasks
@@ -217,7 +217,8 @@ class MergeQueue:
                 return added
             self._merged[tip, work.commit] = added
         merged = self._merged[tip, work.commit]
-        return hold_git_programs(self._repository, candidate, tip, merged) or merged
+        held = hold_at_gates(self._repository, candidate, tip, merged)
+        return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
 
     def _try(self, chosen: Sequence[Candidate], base: Base) -> None:
         """Merge and check the `chosen` branches, and land them if they pass."""
@@ -274,7 +275,9 @@ class MergeQueue:
         else:
             failure = schedule.failures[frozenset([branch])]
             blocked = blame.on_target(candidate, failure, self._repository.target, schedule.target_failure)
-            self._decide([candidate], blocked or NeedsChanges(failure.describe("the merged state")))
+            self._decide(
+                [candidate], blocked or NeedsChanges(failure.describe("the merged state"), has_failed=True)
+            )
         self._schedule = schedule.left(branch, is_blocked=blocked is not None)
 
     def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:

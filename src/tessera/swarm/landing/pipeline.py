@@ -165,12 +165,14 @@ class Pipeline:
                 f"{work.branch} was sent back to an agent {len(causes)} times and still cannot land: {why}"
             )
         earlier = split_brief(candidate.task.brief)[1]
+        failed = (needs.commit or work.commit,) if needs.has_failed else ()
         returned = Returned(
             **msgspec.structs.asdict(work) | {"message": "", "commit": needs.commit or work.commit},
             pull_request=needs.pull_request or (earlier.pull_request if earlier else None),
             why=why,
             times=len(causes) + 1,
             causes=(*causes, cause),
+            failed=(earlier.failed if earlier else ()) + failed,
             task=tasks.attempts_of(candidate.task)[0],
             summary=earlier.summary if earlier else summary_of(str(candidate.output.get("answer") or "")),
         )

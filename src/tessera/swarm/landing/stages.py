@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from tessera.core.errors import NotFound
 from tessera.swarm import config
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.dependencies import dropped
+from tessera.swarm.gates.findings import describe, fingerprint
+from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Candidate
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.lifecycle.outcomes import NeedsApproval, Outcome, Refused
-from tessera.swarm.lifecycle.work import stored_output, work_in
+from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Refused
+from tessera.swarm.lifecycle.work import Cause, split_brief, stored_output, work_in
 from tessera.swarm.permissions.rules import ALLOW
 from tessera.swarm.processes import included_files
 from tessera.swarm.runners.earlier_work import missing
 from tessera.swarm.sandbox import policy
+from tessera.swarm.transcript import recording
 
+FINDINGS_CHARS_MAX: Final = 1_000  # in a question; an agent gets ten times as many
 _SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout
 
 
@@ -91,6 +97,53 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
         f"May {work.branch} at {work.commit} land in {repository.target}? It changes files that your git"
         f" executes or takes settings from, outside the sandbox: {', '.join(map(ascii, names))}",
     )
+
+
+def hold_at_gates(
+    repository: Repository, candidate: Candidate, tip: str, merged: str, pushed: str | None = None
+) -> Outcome | None:
+    """Apply the gates to the commits in `tip..merged`, and return None if they may land.
+
+    Findings go back to the agent once, and then to a person. Findings that a pull request already has at its
+    commit `pushed` pass, because a person has pushed or approved them.
+    """
+    if not repository.landing.gates:
+        return None
+    redactor, returned = recording.of(candidate.context).redactor, split_brief(candidate.task.brief)[1]
+    gates = Inspection(
+        repository.clone.git, redactor, repository.landing.check, ci=repository.uses_pull_requests
+    )
+    failed = list(filter(repository.obtain, returned.failed if returned else ()))
+    found = gates.findings(tip, merged, failed)
+    if found and pushed:
+        found -= gates.findings(gates.fork(pushed, tip), pushed, failed)
+    if not found:
+        return None
+    question = (
+        f"May this land in {repository.target} despite these findings ({fingerprint(found)})?\n"
+        + describe(found, FINDINGS_CHARS_MAX, redactor)
+    )
+    if _was_allowed(candidate, question):
+        return None
+    if candidate.causes[-1:] == (Cause.GATES,):
+        return _ask(candidate, f"{question}\nSee: git diff {repository.target}...{candidate.work.branch}")
+    return NeedsChanges(
+        f"The gates held back this change. {describe(found, 10 * FINDINGS_CHARS_MAX, redactor)}\n\n"
+        "Undo these changes in the files. Your earlier commits will be squashed. If the task needs one of"
+        " them, keep it and explain why in your summary: a person then decides.",
+        Cause.GATES,
+    )
+
+
+def _was_allowed(candidate: Candidate, start: str) -> bool:
+    """Return True if a person has allowed a request that begins with `start`, in any round of this work."""
+    for task in tasks.lineage_of(store := candidate.context.store, candidate.task):
+        with suppress(NotFound):
+            landing = store.task(tasks.landing_id(task.task_id), follow=True).task_id
+            for asked in store.handover(landing).questions:
+                if (asked.task_id, asked.answer) == (landing, ALLOW) and asked.question.startswith(start):
+                    return True
+    return False
 
 
 def _ask(candidate: Candidate, question: str) -> Outcome | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from enum import StrEnum
 from typing import Annotated, Any, Final
 
@@ -45,6 +46,7 @@ class Work(Struct, frozen=True, omit_defaults=True):
 class Cause(StrEnum):
     """The source of a request to change an agent's branch. Each source has its own retry limit."""
 
+    GATES = "gates"
     MERGE_QUEUE = "merge-queue"
     PERSON = "person"
     PULL_REQUEST = "pull-request"
@@ -63,6 +65,7 @@ class Returned(Work, frozen=True, omit_defaults=True):
     summary: str = ""  # the agent's first summary of the work
     causes: tuple[str, ...] = ()  # the `Cause` of each time; earlier releases recorded none
     pull_request: Record | None = None
+    failed: tuple[CommitId, ...] = ()  # the commits of earlier rounds that failed the check or CI
 
 
 def output_of(store: Tessera, task: Outcome) -> Any:
@@ -113,7 +116,7 @@ def title_of(title: str, brief: Any) -> str:
     return short_title(title, split_brief(brief)[0])
 
 
-def output_for(git: Git, work: Work, answer: str) -> dict[str, Any]:
+def output_for(git: Git, work: Work, answer: str, redact: Callable[[str], str]) -> dict[str, Any]:
     """Build a task's output from the agent's `answer` and its branch's commits, files and diff."""
     assert work.base is not None
     span = f"{work.base}..{work.commit}"
@@ -131,7 +134,7 @@ def output_for(git: Git, work: Work, answer: str) -> dict[str, Any]:
         "commits": [line.rstrip() for line in log.split("\n") if line],
         "files": files,
         **({"file_count": file_count} if len(files) < file_count else {}),
-        "diff": diff if diff == patch else f"{diff}\n[truncated: `git diff {span}` shows everything]",
+        "diff": redact(diff if diff == patch else f"{diff}\n[truncated: `git diff {span}` shows everything]"),
     }
 
 

@@ -50,14 +50,19 @@ def of_worker(spec: WorkerSpec, store_env: Mapping[str, str] | None = None) -> I
         yield from in_env_files(Path(spec.repository), os.listdir(spec.repository))
 
 
+def is_env_file(path: str) -> bool:
+    """Return True if `path` names a `.env` file that is not a sample, such as `.env.example`."""
+    name = os.path.basename(path)
+    return bool(_ENV_FILE.fullmatch(name)) and not _SAMPLE_FILE.search(name)
+
+
 def in_env_files(root: Path, names: Iterable[str]) -> Iterator[str]:
     """Yield the possibly secret values in the `.env` files among `names`, which are relative to `root`.
 
     Other files, samples such as `.env.example`, and harmless values such as `us-east-1` are skipped.
     """
     for name in names:
-        base = os.path.basename(name)
-        if not _ENV_FILE.fullmatch(base) or _SAMPLE_FILE.search(base) or not os.path.isfile(root / name):
+        if not is_env_file(name) or not os.path.isfile(root / name):
             continue
         text = ""
         with suppress(OSError), (root / name).open(encoding="utf-8-sig", errors="replace") as file:

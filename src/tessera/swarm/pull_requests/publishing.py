@@ -10,7 +10,7 @@ from tessera.core.errors import TesseraError
 from tessera.swarm.forges.model import PullRequest
 from tessera.swarm.git import provenance
 from tessera.swarm.landing.history import message_of
-from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
+from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_git_programs
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed, Refused
@@ -80,10 +80,12 @@ def _push(visit: Visit) -> Outcome | None:
         return None
     if commit == tip:
         return _landed_without_pull_request(visit, tip)
+    if held := hold_at_gates(repository, candidate, tip, commit, head):
+        return held
     if held := hold_git_programs(repository, candidate, tip, commit):
         return held
     if why := visit.check(commit, tip):
-        return NeedsChanges(why)
+        return NeedsChanges(why, has_failed=True)
     visit.save()
     if not tasks.is_held(visit.context) or not branches.push(commit, record.branch, head):
         return Postponed()

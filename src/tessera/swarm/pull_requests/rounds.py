@@ -113,7 +113,8 @@ class Round:
         self._state.update(has_requests=bool(self.requests) or self._is_declined)
         headline = f"The pull request {self._pull_request.url} needs changes: {self._reasons(problems)}."
         record = visit.record_for_agent(*keys, *self.requests)
-        return NeedsChanges("\n\n".join([headline, *details]), Cause.PULL_REQUEST, self._head, record)
+        why, has_failed = "\n\n".join([headline, *details]), CI in problems or CHECK in problems
+        return NeedsChanges(why, Cause.PULL_REQUEST, self._head, record, has_failed)
 
     def _ask(self, problems: Mapping[str, str]) -> Outcome:
         if self._question is None:

@@ -13,6 +13,7 @@ from tessera.core.safe_text import visible
 from tessera.plans.identity import source_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -23,6 +24,7 @@ from tessera.swarm.runners import commit_check, commit_message, task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
 from tessera.swarm.runners.finishing import commit_work
+from tessera.swarm.transcript import recording
 from tessera.worker import Context, Failed
 
 CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds
@@ -83,7 +85,7 @@ def finish(
         raise
     blockers.resolve(context)
     if commit != place.base:
-        _share(repository, context, commit, title, say)
+        _share(repository, context, place.base, commit, title, say)
     elif ignored := _new_ignored_files(worktree):
         example = visible(ignored[0])
         say(f"{title}: nothing to land. The worktree has only files that git ignores, such as {example}")
@@ -115,7 +117,9 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     if lands:
         locks = commit_check.alone_of(store, lease.task_id)
         landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
-    return output_for(git, work, finished.answer)
+    return output_for(
+        git, work, finished.answer, recording.of(context).redact if repository.landing.gates else str
+    )
 
 
 def _new_ignored_files(worktree: Worktree) -> list[str]:
@@ -125,15 +129,22 @@ def _new_ignored_files(worktree: Worktree) -> list[str]:
 
 
 def _share(
-    repository: Repository, context: Context, commit: str, title: str, say: Callable[[str], object]
+    repository: Repository, context: Context, base: str, commit: str, title: str, say: Callable[[str], object]
 ) -> None:
-    """Push `commit` to the configured remote if other machines need it.
+    """Push `commit` to the configured remote if other machines need it, unless the gates find a secret.
 
     A failed push only prints a warning, because this machine can still merge the commit.
     """
     if repository.remote is not None:
         store, lease = context.store, context.lease
         push = repository.lands_elsewhere or sharing.has_other_machines(store, repository, [lease.queue])
+        gates = Inspection(repository.clone.git, recording.of(context).redactor)
+        if repository.landing.gates and gates.secrets(base, commit):
+            if push:
+                say(
+                    f"warning: only this machine can land '{title}', because its commits may contain a secret"
+                )
+            return
         try:
             sharing.offer(repository, lease.task_id, commit, push=push)
         except GitError as error:

@@ -14,7 +14,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.store_urls import is_service
 from tessera.library import Tessera
-from tessera.swarm import poller
+from tessera.swarm import gates, poller
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.git.command import GitError
@@ -108,6 +108,8 @@ class RunningSwarm:
             self._say(choice.NOTICE if self._swarm.sandbox is None else choice.TURNED_OFF)
             if self._swarm.forge is not None and self._swarm.forge.is_polled:
                 self._say(choice.FORGE_WARNING)
+        if self._swarm.landing.gates is None:
+            self._say(gates.NOTICE)
         self._clean_up_after_all()  # an earlier swarm may have been killed
         if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
             self._say("stopped before any agent started")

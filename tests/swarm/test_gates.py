@@ -1,0 +1,101 @@
+"""A finding of the gates goes back to the agent once, and then to a person, before anything is published."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from tessera.swarm.gates.findings import Rule
+from tests.forges.fixtures import *  # noqa: F403
+from tests.forges.team import Team
+from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.landings import SharedRemote
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import Swarm
+from tests.swarm.test_gate_rules import PY, TOKEN
+
+SETTINGS = {"gates": True, "check": "test ! -e broken"}
+
+
+def answer(project: Project, landing: str, verdict: str) -> str:
+    """Answer a landing's open question, and return its text."""
+    (asked,) = (q for q in project.store.handover(landing).questions if q.answered_at is None)
+    project.store.answer(asked.question_id, verdict)
+    return asked.question
+
+
+def test_an_approval_lasts_but_covers_only_its_findings(project: Project, swarm: Swarm) -> None:
+    project.commit("test_a.py", PY)
+    swarm.task("a", "rm test_a.py; touch broken", "true", "touch b", "rm broken; touch a.log", "true")
+
+    assert "test_a.py (test_add)" in swarm.drain(**SETTINGS)
+    assert Rule.REMOVED in swarm.prompts("a")[1]
+    assert Rule.REMOVED in answer(project, "land:again1:a", "allow")
+    swarm.drain(**SETTINGS)
+    assert "a.log" in answer(project, "land:again4:a", "refuse")
+    swarm.drain(**SETTINGS)
+
+    assert project.files() == ["README", "test_a.py"]
+
+
+def test_an_expected_value_may_change_but_not_after_a_failed_check(project: Project, swarm: Swarm) -> None:
+    project.commit("test_a.py", PY)
+    swarm.task("a", "touch broken", "rm broken; sed -i s/1/5/ test_a.py", "true")
+    swarm.task("b", "touch broken", "rm broken; echo 'more()' > test_b.py")
+    swarm.task("c", "sed -i s/3/4/ test_a.py")
+
+    swarm.drain(**SETTINGS)
+
+    assert [len(swarm.prompts(task)) for task in "abc"] == [3, 2, 1]
+    assert "add(1, 2) == 4" in project.git("show", "main:test_a.py")
+    assert Rule.EXPECTATION in answer(project, "land:again2:a", "allow")
+    swarm.drain(**SETTINGS)
+    assert "add(5, 2) == 4" in project.git("show", "main:test_a.py")
+
+
+@pytest.mark.parametrize("strategy", ["merge", "rebase", "squash"])
+def test_a_secret_reaches_no_remote(
+    project: Project, swarm: Swarm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, strategy: str
+) -> None:
+    remote = SharedRemote(project, tmp_path)
+    monkeypatch.setattr("tessera.swarm.lifecycle.sharing.has_other_machines", lambda *_: True)
+    hide = "" if strategy == "squash" else "git add a; git commit --no-verify -qm Add; echo clean > a"
+    swarm.task("a", f"echo {TOKEN} > a; {hide}", "echo clean > a")
+
+    messages = swarm.drain(gates=True, strategy=strategy, push="origin")
+
+    assert f"{Rule.SECRET}: a" in messages
+    assert remote.git("show", "main:a") == "clean"
+    objects = remote.git("cat-file", "--batch-all-objects", "--batch-check")
+    assert project.git("hash-object", str(written(tmp_path, f"{TOKEN}\n"))) not in objects
+    assert TOKEN not in f"{messages}{swarm.prompts('a')}{project.outputs('a')}{project.outputs('land:a')}"
+
+
+def written(directory: Path, text: str) -> Path:
+    (directory / "text").write_text(text)
+    return directory / "text"
+
+
+def test_nothing_is_pushed_to_a_pull_request_unapproved(
+    project: Project, make_team: Callable[..., Team]
+) -> None:
+    project.commit("test_a.py", PY)
+    swarm = ForgeSwarm(project, make_team("github", protected=False))
+    swarm.landing["gates"] = True
+    swarm.task("a", "touch a.log", "true", "sed -i s/3/4/ test_a.py; rm -r .github", "true")
+
+    def is_parked() -> bool:
+        return bool(project.store.tasks("fixes.landing", "waiting").tasks)
+
+    swarm.run_until(is_parked)
+    assert list(swarm.team.fetch()) == ["main"]
+    answer(project, "land:again1:a", "allow")
+    head = swarm.reach("a", "CI")["head"]
+    swarm.team.finish_ci(head["sha"], passed=False)
+    swarm.run_until(is_parked)
+
+    question = answer(project, "land:again3:a", "refuse")
+    assert {rule for rule in Rule if rule in question} == {Rule.CHECK, Rule.EXPECTATION}
+    assert swarm.team.fetch()[head["ref"]] == head["sha"]
