@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from tessera.cli.main import main
 from tessera.swarm import config
 from tessera.swarm.permissions.rules import Request, Rules
 from tessera.swarm.sandbox.landlock import Landlock
-from tests.swarm.project import IDENTITY
+from tests.swarm.project import IDENTITY, TESSERA
 
 PYTEST = ".venv/bin/python -m pytest -q"
 PIP = ".venv/bin/python -m pip install --quiet"
@@ -66,24 +67,67 @@ class Repository:
 def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Repository:
     for name, value in (IDENTITY | {"XDG_STATE_HOME": str(tmp_path / "state")}).items():
         monkeypatch.setenv(name, value)
+    for name in ("UV_DEFAULT_INDEX", "UV_INDEX_URL"):
+        monkeypatch.delenv(name, raising=False)
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")
     return Repository(tmp_path / "project")
 
 
+def workflow(
+    *steps: str | dict[str, object], on: object = "pull_request", name: str = "test", **job: object
+) -> dict[str, str]:
+    """Return a workflow file with one job."""
+    listed = [{"run": step} if isinstance(step, str) else step for step in steps]
+    text = f"on: {json.dumps(on)}\njobs:\n  {name}: {json.dumps({'steps': listed, **job})}"
+    return {f".github/workflows/{name}.yml": text}
+
+
+CMAKE_SETUP = "mkdir -p cmake-build && echo '*' > cmake-build/.gitignore"
+CMAKE = "cmake -S . -B cmake-build{} && cmake --build cmake-build --parallel 4"
+CTEST = f"{CMAKE} && ctest --test-dir cmake-build --output-on-failure --no-tests=error"
+BUILT = {
+    "package.json": package(scripts={"test": "mocha", "build": "tsc", "build:cdn": "tsc && npm publish"})
+}
+BUILD_AND_TEST = ("npm run build", "npm test")
+# Nothing may be adopted from these workflows.
+NO_EVIDENCE = {
+    "unsafe steps": workflow(
+        "sudo npm run build",
+        "npm run deploy",
+        "npm publish",
+        "npm run build:cdn",
+        "npm run build ${{ secrets.A }}",
+        "npm test",
+    ),
+    "conditional steps": workflow(
+        {"run": "npm run build", "if": "a"}, "if a; then\nnpm run build\nfi", "npm test"
+    ),
+    "other directories": workflow(
+        {"run": "npm run build", "working-directory": "a"}, "cd a && npm run build", "npm test"
+    ),
+    "a build after the tests": workflow("npm test", "npm run build"),
+    "tags": workflow(*BUILD_AND_TEST, on={"push": {"tags": ["v*"]}}),
+    "a deployment": workflow(*BUILD_AND_TEST, name="deploy") | workflow(*BUILD_AND_TEST, environment="live"),
+    "invalid files": {
+        ".gitlab-ci.yml": "a: [",
+        **workflow({"run": {"a": []}, "env": 1}, "pip install 'a", services=[[]]),
+    },
+}
+
 # The committed files, and the expected setup and check.
 PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
     "empty": ({}, None, None),
     "only tests": (TESTS, None, "python3 -m pytest -q"),
-    "uv": (UV, "uv sync --frozen", PYTEST),
+    "uv": (UV, "uv sync --locked", PYTEST),
     "uv with a test group": (
         {**UV, "pyproject.toml": "[dependency-groups]\ndev = ['ruff']\ntests = ['pytest']\ndocs = []"},
-        "uv sync --frozen --group=tests",
+        "uv sync --locked --group=tests",
         PYTEST,
     ),
     "uv with a default group": (
         {**UV, "pyproject.toml": "[dependency-groups]\nqa = ['pytest']\n[tool.uv]\ndefault-groups = 'all'"},
-        "uv sync --frozen",
+        "uv sync --locked",
         PYTEST,
     ),
     "uv workspace without a lock file": (
@@ -96,15 +140,15 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
     ),
     "uv without pytest": (
         {**UV, "pyproject.toml": "[project]"},
-        "uv sync --frozen && uv pip install --quiet --python .venv pytest",
+        "uv sync --locked && uv pip install --quiet --python .venv pytest",
         PYTEST,
     ),
     "uv with unittest": (
         {**UV, "pyproject.toml": "[project]", "tests/test_a.py": "import unittest"},
-        "uv sync --frozen",
+        "uv sync --locked",
         ".venv/bin/python -m unittest discover -s tests",
     ),
-    "uv with a Makefile": ({**UV, "Makefile": "lint test: venv\n\tpytest"}, "uv sync --frozen", "make test"),
+    "uv with a Makefile": ({**UV, "Makefile": "lint test: venv\n\tpytest"}, "uv sync --locked", "make test"),
     "Poetry": ({"pyproject.toml": "[tool.poetry.dev-dependencies]\npytest = '*'", **TESTS}, POETRY, PYTEST),
     "Poetry with an optional group": (
         {"pyproject.toml": "[tool.poetry.group.test]\noptional = true\ndependencies.pytest = '*'", **TESTS},
@@ -225,7 +269,7 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
     ),
     "two languages": (
         {**UV, "package.json": package(), "package-lock.json": ""},
-        f"uv sync --frozen && {NPM_CI}",
+        f"uv sync --locked && {NPM_CI}",
         f"{PYTEST} && npm test",
     ),
     "projects in subdirectories": (
@@ -233,6 +277,66 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         f"(cd api && go mod download) && (cd 'web app' && {NPM_INSTALL})",
         "(cd api && go test ./...) && (cd 'web app' && npm test)",
     ),
+    "workspace with exports": (
+        {
+            "package.json": package(scripts={"test": "mocha", "build": "tsc -b"}, workspaces=["a", "b"]),
+            "a/package.json": package(name="a", exports={".": {"import": "./dist/index.js"}}),
+            "b/package.json": package(dependencies={"a": "*"}),
+        },
+        NPM_INSTALL,
+        "npm run build && npm test",
+    ),
+    "Cargo with a lock file": ({"Cargo.toml": "", "Cargo.lock": ""}, "cargo fetch --locked", "cargo test"),
+    "CMake without tests": ({"CMakeLists.txt": "# enable_testing()"}, CMAKE_SETUP, CMAKE.format("")),
+    "CMake with options and a Makefile": (
+        {
+            "CMakeLists.txt": "option(A_BUILD_TESTS)\noption(NO_TESTS)\noption(UTILS)\noption(ASAN)\n"
+            "include(CTest)",
+            "Makefile": "test:",
+            **workflow("cmake -DUTILS=ON -DASAN=ON .", "cmake -DUTILS=ON ."),
+        },
+        CMAKE_SETUP,
+        CTEST.format(" -DA_BUILD_TESTS=ON -DUTILS=ON"),
+    ),
+    "CMake in a Python package": ({**UV, "CMakeLists.txt": ""}, "uv sync --locked", PYTEST),
+    "CI builds first": (BUILT | workflow(*BUILD_AND_TEST), NPM_INSTALL, "npm run build && npm test"),
+    "GitLab CI": (
+        {**BUILT, ".gitlab-ci.yml": "before_script: [npm run build]\nunit:\n  script: npm test"},
+        NPM_INSTALL,
+        "npm run build && npm test",
+    ),
+    **{f"CI with {name}": (BUILT | files, NPM_INSTALL, "npm test") for name, files in NO_EVIDENCE.items()},
+    "CI prepares Django": (
+        {"requirements.txt": "", "manage.py": "", "a/tests.py": ""}
+        | workflow(
+            "pip install -U pip 'mock>=5' -r requirements.txt\npip install --index-url private a",
+            "python manage.py migrate\npython manage.py collectstatic --noinput",
+            "coverage run manage.py test",
+        ),
+        f"{VENV} -r requirements.txt && {PIP} 'mock>=5'",
+        ".venv/bin/python manage.py collectstatic --noinput && .venv/bin/python manage.py test",
+    ),
+    "CI selects extras and tests": (
+        UV | workflow("uv sync --all-extras", "uv run pytest --cov=a -m 'not online'"),
+        "uv sync --locked --all-extras",
+        ".venv/bin/python -m pytest -m 'not online'",
+    ),
+    "CI splits the tests": (
+        UV | workflow("pytest a") | workflow("pytest b", name="b"),
+        "uv sync --locked",
+        PYTEST,
+    ),
+    "CI runs tox": (
+        {
+            "setup.py": "",
+            "tox.ini": "[testenv]\ndeps =\n a\n old: b\nsetenv = PYTHONPATH={toxinidir}\n"
+            "commands = django-admin test {posargs}",
+        }
+        | workflow("tox"),
+        f"{VENV} -e . && {PIP} a",
+        "PYTHONPATH=. .venv/bin/python -m django test",
+    ),
+    "only CI knows the tests": (workflow("./mvnw -B deploy", "./mvnw -B verify"), None, "./mvnw -B verify"),
     "invalid manifests": (
         {"package.json": '{"scripts": 1, "workspaces": 2}', "Cargo.toml": "[", "pyproject.toml": "tool = 1"},
         f"{NPM_INSTALL} && cargo fetch",
@@ -254,6 +358,50 @@ def test_detection(
     assert ("branches will land unchecked" in output) == (check is None)
     assert check is None or Rules(swarm.agents[0].allow).allow(Request("execute", check), "/")
     assert str(repository.path) not in (repository.path / config.FILE).read_text()
+
+
+def test_what_the_check_leaves_out_is_listed(repository: Repository) -> None:
+    repository.commit(
+        BUILT | workflow("npm install eslint", "npm run lint", "npm run test", services={"redis": {}})
+    )
+    assert "`check`:\n  tests that need the service 'redis'\n  npm run lint\nNext" in repository.init(
+        "--no-sandbox"
+    )
+    assert "# Not covered: npm run lint\n" in (repository.path / config.FILE).read_text()
+    assert "Not covered: npm" not in repository.init("--print", "--check", "npm run lint && npm test")
+
+
+def test_a_command_as_the_agent(repository: Repository) -> None:
+    assert "do not apply to --command" in repository.init("--command", "a", "--live", agent=None, code=2)
+    assert "$.agents[0].command" in repository.init("--command", "", agent=None, code=1)
+    assert "not installed" not in repository.init("--command", 'A="b" ./fix', agent=None)
+    assert [block.command for block in repository.swarm.agents] == ['A="b" ./fix']
+
+
+def test_ctest_decides_and_leaves_nothing_to_commit(repository: Repository) -> None:
+    repository.commit({"CMakeLists.txt": "project(a NONE)\nenable_testing()\nadd_test(a grep good ../value)"})
+    repository.init("--no-sandbox")
+    script = f"{repository.swarm.workspace.setup} && {repository.swarm.landing.check}"
+    for value in ("good", "bad"):
+        repository.commit({"value": value})
+        assert (subprocess.call(["sh", "-c", script]) == 0) == (value == "good")
+        assert repository.git("status", "--porcelain") == ""
+
+
+def test_a_stale_lock_file_fails_the_setup(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With a mirror, uv would take every lock file for stale, so `init` reports the gap instead."""
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=":")
+    monkeypatch.setenv("UV_OFFLINE", "1")
+    monkeypatch.setenv("TESSERA_PORT", "0")
+    repository.write({"pyproject.toml": "[project]\nname = 'a'\nversion = '1'"})
+    subprocess.run(["uv", "lock"], check=True)
+    repository.commit({})
+    repository.init("--no-sandbox")
+    repository.commit({"pyproject.toml": "[project]\nname = 'a'\nversion = '2'"})
+    result = subprocess.run([*TESSERA, "up", "--drain"], capture_output=True, text=True, check=False)
+    assert "Update the lock file on main" in result.stderr, result.stderr
+    monkeypatch.setenv("UV_DEFAULT_INDEX", "https://mirror.example/simple")
+    assert "Not covered: a stale uv.lock" in repository.init("--print")
 
 
 def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> None:
@@ -282,6 +430,7 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
         sign=True,
         hooks=True,
         max_file_mb=10,
+        gates=True,
     )
     assert '\n# push = "team" ' in (repository.path / config.FILE).read_text()
     rules = Rules(swarm.agents[0].allow)

@@ -29,6 +29,9 @@ if TYPE_CHECKING:
     help="An agent program. Repeatable.  [default: each of claude, codex and opencode that is installed]",
 )
 @click.option(
+    "--command", metavar="COMMAND", help="A shell command as the agent. It reads the prompt on stdin."
+)
+@click.option(
     "--model",
     "models",
     multiple=True,
@@ -59,6 +62,7 @@ if TYPE_CHECKING:
 @click.option("--print", "print_only", is_flag=True, help="Print the file instead of writing it.")
 def init(
     agents: tuple[str, ...],
+    command: str | None,
     models: tuple[str, ...],
     count: int,
     live: bool,
@@ -73,9 +77,10 @@ def init(
 ) -> None:
     """Create `swarm.toml`, which configures the agents that work on this repository.
 
-    Detects how to install dependencies and run tests with uv, Poetry, pip, npm, pnpm, Yarn, Bun, Cargo, Go
-    and Make, and whether the remote is on GitHub, Gitea or Forgejo. An existing file is never overwritten. A
-    repository without commits gets an empty first commit.
+    Detects how to install dependencies and run tests with uv, Poetry, pip, npm, pnpm, Yarn, Bun, Cargo, Go,
+    CMake and Make, and whether the remote is on GitHub, Gitea or Forgejo. Uses your CI workflows as evidence,
+    and lists what the check does not cover. An existing file is never overwritten. A repository without
+    commits gets an empty first commit.
 
     \b
     Example:
@@ -95,7 +100,9 @@ def init(
         )
     if push is not None:
         is_configured(checkout, push)  # raises InvalidRequest for an unknown remote
-    programs = _with_models(agents or _installed_programs(), models)
+    if command is not None and not agents and (models or live):
+        raise click.UsageError("--model and --live do not apply to --command: name a program with --agent")
+    programs = _with_models(agents or (_installed_programs() if command is None else ()), models)
     detected = detection.detect(checkout)
     plan = sandbox.plan(use_sandbox, detected.toolchains)
     if issues is not None and not issues.strip():
@@ -104,7 +111,9 @@ def init(
         )
     forge = _forge(checkout, push or detected.remote, is_needed=pull_requests or issues is not None)
     push = push or (detected.remote if pull_requests else None)
-    choices = template.Choices(programs, count, live, setup, check, into, push, pull_requests, issues)
+    choices = template.Choices(
+        programs, count, live, setup, check, into, push, pull_requests, issues, command
+    )
     text = template.render(choices, detected, plan, forge)
     swarm = config.parse(text.encode(errors="surrogateescape"), path)
     if print_only:
@@ -112,6 +121,10 @@ def init(
     else:
         path.write_text(text, encoding="utf-8")
         click.echo("\n".join([f"Created {path}", *_summary(swarm, detected, plan)]))
+        if gaps := detected.not_covered(swarm.landing.check):
+            click.echo(
+                "\n  ".join(["The check may not cover these. Add those that matter to `check`:", *gaps])
+            )
     for warning in _warnings(checkout, swarm, detected):
         click.echo(f"warning: {warning}", err=True)
     if note := _sandbox_note(plan):
@@ -159,8 +172,7 @@ def _installed_programs() -> list[str]:
         return programs
     raise InvalidRequest(
         f"no agent program found: install one of {', '.join(TESTED)}, or name another with --agent."
-        " To use your own script, run `tessera init --agent sh`,"
-        ' and in swarm.toml replace `program` with `command = "…"`'
+        " To use your own script, run `tessera init --command COMMAND`"
     )
 
 
@@ -185,6 +197,7 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan) -> Iterator[st
     """Yield one line for each important setting."""
     rows = {
         "detected": ", ".join(f"{tool.name} ({tool.manifest})" for tool in detected.toolchains),
+        "CI": ", ".join(sorted({tool.workflow for tool in detected.toolchains if tool.workflow})),
         "agents": ", ".join(f"{block.count} x {block.runs}" for block in swarm.agents),
         "sandbox": f"on ({plan.backend}), with an open network" if plan.backend else "off",
         "setup": swarm.workspace.setup,
@@ -225,7 +238,9 @@ def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[
     yield from missing_access.warnings(swarm, os.environ)
     commands = f"{swarm.workspace.setup} {swarm.landing.check}".split()
     tools = [tool.program for tool in detected.toolchains if tool.program in commands]
-    for program in dict.fromkeys([*(block.runs.split()[0] for block in swarm.agents), *tools]):
+    for program in dict.fromkeys(
+        [*(block.program.split()[0] for block in swarm.agents if block.program), *tools]
+    ):
         if not shutil.which(program):
             yield f"{program} is not installed, or not in the PATH"
     for name in dict.fromkeys(detected.uncommitted):

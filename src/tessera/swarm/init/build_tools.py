@@ -18,7 +18,7 @@ def cargo(directory: Directory) -> Toolchain | None:
         name="Cargo workspace" if is_workspace else "Cargo",
         program="cargo",
         manifest="Cargo.toml",
-        setup=("cargo fetch",),
+        setup=("cargo fetch --locked" if "Cargo.lock" in directory.committed else "cargo fetch",),
         check=("cargo test --workspace" if is_workspace else "cargo test",),
         test_commands=("cargo test", "cargo build", "cargo check"),
         # Cargo compares modification times, so a shared directory could supply another worktree's build.

@@ -12,11 +12,13 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tessera.core.safe_text import shortened
 from tessera.swarm.git import submodules
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.init import build_tools, javascript, python
+from tessera.swarm.init import build_tools, cmake, evidence, javascript, python, workflows
 from tessera.swarm.init.toolchain import Directory, Toolchain
 
+GAP_CHARS_MAX: Final = 100
 _DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
 _SUBMODULES: Final = Toolchain(
     "git submodules", "git", submodules.FILE, setup=("git submodule update --init --recursive",)
@@ -38,6 +40,13 @@ class Detected(Struct, frozen=True):
     uncommitted: tuple[str, ...]  # manifests that agents' worktrees would lack
     remote: str | None
     signs: bool
+    jobs: tuple[workflows.Job, ...]
+
+    def not_covered(self, check: str | None) -> list[str]:
+        """Return what `check` is known to leave out, such as the linters that CI runs."""
+        gaps = [gap for toolchain in self.toolchains for gap in toolchain.gaps if check == self.check]
+        gaps += evidence.not_covered(check or "", self.jobs)
+        return list(dict.fromkeys(shortened(gap, GAP_CHARS_MAX) for gap in gaps))
 
 
 def detect(checkout: Checkout) -> Detected:
@@ -49,7 +58,8 @@ def detect(checkout: Checkout) -> Detected:
         files=set(git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")),
         committed=set(git.fields("ls-tree", "-r", "-z", "--name-only", "HEAD")),
     )
-    toolchains = _toolchains(root)
+    jobs = tuple(workflows.read(root))
+    toolchains = _toolchains(root, jobs)
     path = [directory for toolchain in toolchains for directory in toolchain.path]
     env = {"PATH": ":".join([*path, "${PATH}"])} if path else {}
     for toolchain in toolchains:
@@ -64,13 +74,15 @@ def detect(checkout: Checkout) -> Detected:
         uncommitted=tuple(tool.manifest for tool in toolchains if tool.manifest not in root.committed),
         remote=_remote(checkout),
         signs=git.is_enabled("commit.gpgSign"),
+        jobs=jobs,
     )
 
 
-def _toolchains(root: Directory) -> list[Toolchain]:
+def _toolchains(root: Directory, jobs: Sequence[workflows.Job]) -> list[Toolchain]:
     """Return the toolchains in the order in which their commands run."""
-    found = _toolchains_in(root)
-    if not found:  # search for projects such as backend/ and frontend/
+    found = [evidence.apply(toolchain, root, jobs) for toolchain in _toolchains_in(root)]
+    native = cmake.detect(root, jobs)
+    if not found and not native:  # search for projects such as backend/ and frontend/
         names = {name.partition("/")[0] for name in root.files if name.partition("/")[2] in _MANIFESTS}
         found = [
             _moved_to(name, toolchain)
@@ -79,8 +91,16 @@ def _toolchains(root: Directory) -> list[Toolchain]:
             for toolchain in _toolchains_in(root.subdirectory(name))
         ]
     has_check = any(toolchain.check for toolchain in found)
-    if make := build_tools.make(root, "test") or (None if has_check else build_tools.make(root, "check")):
-        found = [*(replace(toolchain, check=()) for toolchain in found), make]  # it runs their tests
+    make = build_tools.make(root, "test") or (None if has_check else build_tools.make(root, "check"))
+    if native and not has_check and not (make and native.gaps):
+        found.append(replace(native, gaps=(f"the Makefile's own `{make.check[0]}`",)) if make else native)
+    else:
+        if make:
+            found = [*(replace(toolchain, check=()) for toolchain in found), make]  # it runs their tests
+        elif not has_check:
+            found += evidence.other_tests(jobs)
+        if native:  # it may need the package manager to configure it, as in a Python extension
+            found.append(replace(native, setup=(), check=(), gaps=("the CMake build and its tests",)))
     return [_SUBMODULES, *found] if submodules.FILE in root.files else found
 
 

@@ -106,6 +106,7 @@ def detect(directory: Directory) -> Toolchain | None:
         path=(f"{directory.in_worktree}/node_modules/.bin",),
         downloads=_DOWNLOADS[manager],
         registry_files=_REGISTRY_FILES.get(manager, (".npmrc",)),
+        gaps=("a stale Bun lock file",) if is_locked and manager is _BUN else (),
     )
 
 
@@ -176,13 +177,22 @@ def _needs_build(directory: Directory, package: dict[str, Any], members: dict[st
         return False
     imported = {
         name
-        for member in members.values()
-        for kind in ("dependencies", "devDependencies")
+        for member in (package, *members.values())
+        for kind in ("dependencies", "devDependencies", "peerDependencies")
         for name in table(member, kind)
     }
     entry_points = (
-        posixpath.normpath(f"{path}/{member['main']}")
+        posixpath.normpath(f"{path}/{entry}")
         for path, member in members.items()
-        if "main" in member and str(member.get("name")) in imported
+        if str(member.get("name")) in imported
+        for entry in _entry_points([member.get("main"), member.get("exports")])
     )
     return any(not directory.first(entry, f"{entry}.js", f"{entry}/index.js") for entry in entry_points)
+
+
+def _entry_points(declared: object) -> list[str]:
+    """Return the files that `main` or `exports` names, under any condition. Patterns are left out."""
+    if isinstance(declared, dict | list):
+        values = declared.values() if isinstance(declared, dict) else declared
+        return [entry for value in values for entry in _entry_points(value)]
+    return [declared] if isinstance(declared, str) and "*" not in declared else []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Mapping
@@ -12,8 +13,8 @@ from msgspec.structs import replace
 from tessera.swarm.init.toolchain import Directory, Toolchain, table
 
 _PYPROJECT: Final = "pyproject.toml"
-_PYTHON: Final = ".venv/bin/python"
-_PIP: Final = f"{_PYTHON} -m pip install --quiet"
+PYTHON: Final = ".venv/bin/python"
+PIP: Final = f"{PYTHON} -m pip install --quiet"
 _DOWNLOADS: Final = {
     "uv": {"UV_CACHE_DIR": "uv"},
     "Poetry": {"POETRY_CACHE_DIR": "poetry"},
@@ -41,12 +42,12 @@ def detect(directory: Directory) -> Toolchain | None:
         return _without_manifest(directory, runner)
     toolchain, has_pytest = found
     if runner and runner.startswith("-m pytest") and not has_pytest:
-        install = "uv pip install --quiet --python .venv" if toolchain.name == "uv" else _PIP
+        install = "uv pip install --quiet --python .venv" if toolchain.name == "uv" else PIP
         toolchain = replace(toolchain, setup=(*toolchain.setup, f"{install} pytest"))
     venv = f"{directory.in_worktree}/.venv"
     return replace(
         toolchain,
-        check=(f"{_PYTHON} {runner}",) if runner else (),
+        check=(f"{PYTHON} {runner}",) if runner else (),
         test_commands=_test_commands(runner, toolchain.program) if runner else (),
         path=(f"{venv}/bin",),
         env={"VIRTUAL_ENV": venv, **toolchain.env},  # replaces an environment that the user has activated
@@ -67,14 +68,18 @@ def _uv(directory: Directory) -> tuple[Toolchain, bool] | None:
     defaults = defaults if isinstance(defaults, list) else list(groups)  # "all"
     test_groups, test_extras = _for_tests(groups), _for_tests(extras)
     words = ["uv", "sync"]
-    words += ["--frozen"] if "uv.lock" in directory.committed else []
+    # With another index than the lock file's, `--locked` always fails.
+    index = os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("UV_INDEX_URL", "")
+    is_mirrored = index.rpartition("@")[2].rstrip("/") not in directory.text("uv.lock")
+    words += ["--frozen" if is_mirrored else "--locked"] if "uv.lock" in directory.committed else []
     words += ["--all-packages"] if "workspace" in settings else []
     words += [f"--group={name}" for name in test_groups if name not in defaults]
     words += [f"--extra={name}" for name in test_extras]
     env = {"UV_PROJECT_ENVIRONMENT": ".venv"}
     installed = [groups.get(str(name)) for name in defaults], test_groups, test_extras
     has_pytest = _has_pytest(installed, settings.get("dev-dependencies"), _dependencies(directory))
-    return Toolchain("uv", "uv", _PYPROJECT, (shlex.join(words),), env=env), has_pytest
+    gaps = ("a stale uv.lock, because you use another package index",) if "--frozen" in words else ()
+    return Toolchain("uv", "uv", _PYPROJECT, (shlex.join(words),), env=env, gaps=gaps), has_pytest
 
 
 def _poetry(directory: Directory) -> tuple[Toolchain, bool] | None:
@@ -107,8 +112,8 @@ def _pip(directory: Directory) -> tuple[Toolchain, bool] | None:
     words = ["-e", f".[{','.join(extras)}]" if extras else "."] if package else []
     words += [word for name in requirements for word in ("-r", name)]
     words += [f"--group={name}" for name in groups]
-    upgrade = [f"{_PIP} 'pip>=25.1'"] if groups else []  # the first version with `--group`
-    setup = ("python3 -m venv .venv", *upgrade, f"{_PIP} {shlex.join(words)}")
+    upgrade = [f"{PIP} 'pip>=25.1'"] if groups else []  # the first version with `--group`
+    setup = ("python3 -m venv .venv", *upgrade, f"{PIP} {shlex.join(words)}")
     has_pytest = _has_pytest(groups, extras, _dependencies(directory), *map(directory.text, requirements))
     return Toolchain("pip", "python3", manifest, setup), has_pytest
 
@@ -152,7 +157,7 @@ def _test_files(directory: Directory) -> list[str]:
 def _test_commands(runner: str, program: str) -> tuple[str, ...]:
     """Return the common ways to invoke a test runner, such as `pytest` and `python -m pytest`."""
     arguments = " ".join(runner.split()[:2])
-    commands = [f"{python} {arguments}" for python in ("python", "python3", _PYTHON)]
+    commands = [f"{python} {arguments}" for python in ("python", "python3", PYTHON)]
     short = "pytest" if arguments == "-m pytest" else commands[0]
     return (short, *commands, *([f"{program} run {short}"] if program in ("uv", "poetry") else []))
 

@@ -52,6 +52,7 @@ class Choices(Struct, frozen=True):
     push: str | None = None
     pull_requests: bool = False
     issues: str | None = None  # a label
+    command: str | None = None  # a shell command that works as an agent
 
 
 def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Forge | None = None) -> str:
@@ -69,6 +70,10 @@ def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Fo
         )
         for program, model in choices.programs.items()
     ]
+    if choices.command is not None:
+        agents.append(
+            _section("[[agents]]", _setting("command", choices.command), _setting("count", choices.count))
+        )
     workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.backend else "")
     landing = [_landing(choices, detected), _REVIEW, *([_forge(choices, forge)] if forge else [])]
     return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, *landing, _PROVENANCE, _BUDGET])
@@ -125,6 +130,7 @@ def _landing(choices: Choices, detected: Detected) -> str:
         "[landing]",
         "# Must pass on the merged result before a branch lands.",
         _setting("check", choices.check or detected.check, example="make test"),
+        *(f"# Not covered: {gap}" for gap in detected.not_covered(choices.check or detected.check)),
         _setting(
             "preflight", "require" if is_detected else None, "start no agent if the check already fails"
         ),

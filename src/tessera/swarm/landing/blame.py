@@ -28,7 +28,7 @@ def on_target(
     if target_failure.cannot_run:
         advice += " The check has no git-ignored files unless [workspace] installs or copies them."
     where = f"{target}, even without this branch"
-    return Blocked(Kind.TARGET_FAILS, f"{target_failure.describe(where)}\n{advice}")
+    return Blocked(Kind.TARGET_FAILS, f"{target_failure.describe(where)}{target_failure.hint}\n{advice}")
 
 
 def flaky(commit: str, failure: CheckFailure) -> str:

@@ -32,7 +32,7 @@ from tessera.worker import Failed, Stopped
 
 OUTPUT_CHARS_MAX: Final = 2_000
 _PASSED: Final = "preflight.passed"  # in the state directory: a digest of the last commit and settings
-_STALE_LOCK: Final = re.compile(r"--locked`? was (provided|passed)")
+_STALE_LOCK: Final = re.compile(r"--locked`?\s+was\s+(provided|passed)")
 _MISSING_DEPENDENCY: Final = re.compile(
     r"No module named|Cannot find (module|package)|not found|No such file or directory|ENOENT"
 )

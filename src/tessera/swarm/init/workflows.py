@@ -1,0 +1,122 @@
+"""Read the shell commands of a project's CI: GitHub, Gitea and Forgejo Actions, GitLab CI, and tox."""
+
+from __future__ import annotations
+
+import configparser
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+import yaml
+
+from tessera.swarm.init.toolchain import Directory, table
+
+DELIVERY: Final = re.compile(r"deploy|publish|\bsudo\b|upload|\bpush\b|(?<![-=])\brelease\b|secrets\.", re.I)
+_GITLAB: Final = ".gitlab-ci.yml"
+_WORKFLOW: Final = re.compile(r"\.(github|gitea|forgejo)/workflows/[^/]+\.ya?ml|\.gitlab-ci\.yml")
+_EVENTS: Final = frozenset(("push", "pull_request", "merge_group", "workflow_call"))
+_OTHER_SYSTEM: Final = re.compile(r"windows|macos", re.I)
+_CONTEXT: Final = re.compile(r"(^|&&|;)\s*(if|for|while|until|case|cd|pushd)\b|<<|\{$", re.M)
+_LITERAL: Final = re.compile(r"""([\w ./=:,@+\[\]-]|'[\w ./=:,<>!~\[\]-]*'|"[\w ./=:,<>!~\[\]-]*")+""")
+_VARIABLES: Final = ("DJANGO_SETTINGS_MODULE", "PYTHONPATH")  # others may describe only the CI machine
+_RUNS_TOX: Final = re.compile(r"(python3? -I?m |uvx .*|(uv|poetry|pipx) run .*)?\btox( |$)")
+
+
+class Step(NamedTuple):
+    """One shell command of a CI job."""
+
+    command: str
+    is_portable: bool  # it always runs, in the repository's root, and needs no expansion by CI or a shell
+    variables: str = ""  # assignments to put before the command
+
+
+class Job(NamedTuple):
+    """A CI job that verifies changes."""
+
+    file: str
+    steps: list[Step]
+    services: list[str]  # containers, such as a database
+
+
+def read(root: Directory) -> Iterator[Job]:
+    """Yield the jobs that run for a change, except those that deliver it. Invalid files are skipped."""
+    for file in sorted(filter(_WORKFLOW.fullmatch, root.files)):
+        with suppress(yaml.YAMLError, RecursionError):
+            # This loader builds only strings, lists and dicts. Others read the key `on` as True.
+            workflow = table(yaml.load(root.text(file), yaml.BaseLoader))  # noqa: S506
+            for name, job in _jobs(file, workflow).items():
+                if table(job) and "environment" not in job and not DELIVERY.search(name):
+                    steps = list(_steps(workflow, job))
+                    uses_tox = any(_RUNS_TOX.match(step.command) for step in steps)
+                    yield Job(
+                        file, [*steps, *(_tox(root) if uses_tox else ())], _strings(job.get("services"))
+                    )
+
+
+def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
+    if file == _GITLAB:
+        return {name: job for name, job in workflow.items() if not name.startswith(".")}
+    events = _EVENTS.intersection(_strings(workflow.get("on")))
+    is_delivery = DELIVERY.search(file.replace("push", "")) or list(table(workflow, "on", "push")) == ["tags"]
+    return table(workflow, "jobs") if events - ({"push", "workflow_call"} if is_delivery else set()) else {}
+
+
+def _steps(workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[Step]:
+    before = (workflow | table(workflow, "default") | job).get("before_script")
+    listed = (
+        job["steps"]
+        if isinstance(job.get("steps"), list)
+        else [{"run": _strings(before) + _strings(job.get("script"))}]
+    )
+    for step in map(table, listed):
+        settings = table(workflow, "defaults", "run") | table(job, "defaults", "run") | step
+        is_portable = (
+            not {"if", "continue-on-error"} & step.keys()
+            and settings.get("working-directory", ".") in (".", "./")
+            and not any(map(_OTHER_SYSTEM.match, _strings(job.get("runs-on"))))
+            and not any(map(DELIVERY.search, _strings(step.get("name"))))
+        )
+        env = table(workflow, "env") | table(job, "variables") | table(job, "env") | table(step, "env")
+        yield from _commands("\n".join(_strings(step.get("run"))), env, is_portable=is_portable)
+
+
+def _tox(root: Directory) -> Iterator[Step]:
+    """Yield what tox does in all of its environments, as shell commands."""
+    parser = configparser.ConfigParser(interpolation=None)
+    with suppress(configparser.Error, KeyError):
+        parser.read_string(
+            re.sub(
+                r"\{posargs:?([^{}]*)\}",
+                r"\1",
+                root.text("tox.ini").replace("{toxinidir}", ".").replace("{envpython}", "python"),
+            )
+        )
+        section = parser["testenv"]
+        needed = [
+            *section.get("deps", "").split("\n"),
+            *(f".[{name}]" for name in section.get("extras", "").split("\n") if name),
+        ]
+        installs = [
+            f"pip install {line if line[0] == '-' else repr(line.replace(' ', ''))}"
+            for line in needed
+            if line and ":" not in line
+        ]
+        env = dict(re.findall(r"^(\w+) *= *(.*)", section.get("setenv", section.get("set_env", "")), re.M))
+        script = "\n".join([*installs, section.get("commands", "")])
+        yield from _commands(script, env, is_portable=not {"changedir", "change_dir"} & set(section))
+
+
+def _commands(script: str, env: dict[str, Any], *, is_portable: bool) -> Iterator[Step]:
+    values = ((name, value) for name in _VARIABLES for value in _strings(env.get(name)))
+    variables = "".join(f"{name}={value} " for name, value in values if re.fullmatch(r"[\w./:]+", value))
+    is_portable = is_portable and not _CONTEXT.search(script)
+    for line in re.split(r"\n|&&", re.sub(r"(?m)(^|\s)#.*|\\\n", " ", script)):
+        if (command := " ".join(line.split())) and command.isprintable():
+            is_safe = bool(_LITERAL.fullmatch(command)) and not DELIVERY.search(command)
+            yield Step(command, is_portable and is_safe, variables)
+
+
+def _strings(value: object) -> list[str]:
+    """Return a YAML string, the strings in a list, or the keys of a mapping."""
+    return [item for item in (value if isinstance(value, list | dict) else [value]) if isinstance(item, str)]
