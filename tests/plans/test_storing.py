@@ -12,7 +12,7 @@ import tessera
 from tessera import Tessera
 from tessera.core.errors import Unavailable
 from tessera.plans import preview, reading, storing, tasks
-from tessera.swarm.lifecycle import task_status
+from tessera.swarm.dependencies import task_status
 from tests.plans.test_graph import phases
 
 

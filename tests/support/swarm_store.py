@@ -15,8 +15,8 @@ from tessera.swarm.dependencies.blocked import answer_schema
 from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.record import Record
 from tessera.swarm.lifecycle.work import Returned
+from tessera.user_tasks.stored import Advance, Record
 from tessera.user_tasks.work import work_in
 
 AGENTS = (("claude", "claude-sonnet-4-5"), ("codex", "gpt-5-codex"), ("claude", "claude-opus-4-5"))
@@ -128,7 +128,7 @@ class SampleSwarm:
     def land(self, task_id: str, diff: str = DIFF) -> None:
         """Submit an agent's work, and land it after a review and a check."""
         review = self.review(task_id, verdict=_APPROVAL, approvers=("codex, reviewer agent",))
-        landing = self.finish(task_id, None, diff, review=review, advance={"check": "make test"})
+        landing = self.finish(task_id, None, diff, review=review, advance=Advance("a", "b", "b", "make test"))
         self.submit(landing, outcomes.Landed(_commit(landing), "main", f"tessera/{task_id}/1"))
 
     def send_back(self, task_id: str, why: str) -> str:

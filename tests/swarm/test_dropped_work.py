@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle import tasks
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import QUEUES, Swarm
 
@@ -58,7 +58,7 @@ def test_a_dependent_that_already_has_the_work_needs_approval(
     swarm.land(strategy="squash")
     store.release("land:b", second.fencing_token)
     if "expired" in change:
-        monkeypatch.setattr(resolution, "stored_output", lambda *_: None)
+        monkeypatch.setattr(tasks, "stored_output", lambda *_: None)
     if change == "reworded":
         reword(project)
     else:

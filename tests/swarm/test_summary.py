@@ -12,8 +12,8 @@ import pytest
 
 import tessera
 from tessera.swarm import blockers
+from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.lifecycle import task_status
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import drain, leftovers, summary
@@ -105,9 +105,8 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
         "failed: dead: it broke",
         "could not land: refused: you refused it",
         "could not land: landing-dead: it broke",
-        "could not land: landing-cancelled: its landing was cancelled",
         "blocked: blocked and 1 more: the disk is full",
-        "work: 1 landed, 1 finished without changes, 4 failed, 2 blocked, 1 waiting, 1 to do, 1 cancelled,"
+        "work: 1 landed, 1 finished without changes, 3 failed, 2 blocked, 1 waiting, 1 to do, 2 cancelled,"
         " 1 dismissed",
     ]
     commands = [command for command in advice_in("\n".join(lines)) if not command.startswith("tessera up")]
@@ -115,7 +114,7 @@ def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     assert "it broke" in outputs
     assert "Which licence?" in outputs
     statuses = Counter(task.status for task in task_status.of_queue(store, "work"))
-    assert (statuses["failed"], statuses["to do"], statuses.total()) == (1, 4, len(tasks))
+    assert (statuses["failed"], statuses["to do"], statuses.total()) == (1, 3, len(tasks))
 
 
 def test_many_tasks(store: tessera.Tessera) -> None:
@@ -225,7 +224,7 @@ def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
     assert events[:3] == ["started", "failed", "started"]
     assert Counter(events[3:]) == {
         "finished": 2,
-        "checking": 2,
+        "checking": 3,
         "sent back to an agent": 1,
         "started": 1,
         "landed": 1,

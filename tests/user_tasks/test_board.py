@@ -10,10 +10,10 @@ from tessera.access.grants import OWNER
 from tessera.library import Tessera
 from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
-from tessera.swarm.lifecycle import task_status
+from tessera.swarm.dependencies import task_status
 from tessera.testing import World
 from tessera.user_tasks import cards, details, loading, problems
-from tessera.user_tasks.names import AWAITS_REVIEWER, JOIN_KIND
+from tessera.user_tasks.names import JOIN_KIND
 from tests.alerts.rules import poll_once
 from tests.support.swarm_store import SampleSwarm, fill
 
@@ -85,7 +85,7 @@ def test_landings_of_earlier_releases_and_of_other_workers_are_understood(store:
     landing = swarm.finish(swarm.start(swarm.add("Refused")))
     swarm.submit(landing, {"landed": None, "branch": "refused", "why": "a person has refused it"})
     swarm.finish(swarm.start(swarm.add("Odd")), review=["unknown"])
-    swarm.finish(swarm.start(swarm.add("Unread")), AWAITS_REVIEWER)
+    swarm.finish(swarm.start(swarm.add("Unread")), awaits_reviewer=True)
     expected = {
         "blocked": ["In the way"],
         "in-review": ["Unread"],

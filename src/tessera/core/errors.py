@@ -127,7 +127,7 @@ class NotFound(TesseraError):
     """The requested item does not exist.
 
     `detail` names the missing task, queue, record or other item. Check its spelling, and check that you are
-    connected to the right store.
+    connected to the right store. If retention has removed a task, `removed_on` has the date.
     """
 
     code, status, title, definite = "not_found", 404, "Not found", True

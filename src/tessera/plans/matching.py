@@ -18,10 +18,10 @@ from tessera.plans import identity, legacy_ids, namesakes
 from tessera.plans.identity import Source
 from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskView
+from tessera.queue.removed_tasks import was_removed
 
 _OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
 _GENERATED_PREFIX: Final = "t_"
-_REMOVED: Final = "removed by retention"  # in the error for a task of which only the id remains
 
 
 class StoredTasks:
@@ -49,7 +49,7 @@ class StoredTasks:
             try:
                 self.by_id[task_id] = self._store.task(task_id, follow=True)
             except NotFound as error:
-                return _REMOVED in error.detail
+                return was_removed(error)
         return True
 
 

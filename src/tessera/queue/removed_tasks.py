@@ -13,7 +13,7 @@ from typing import Final
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import IdempotencyConflict, NotFound, StaleLease
+from tessera.core.errors import IdempotencyConflict, NotFound, StaleLease, TesseraError
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import DONE, STATES
 from tessera.core.timestamps import instant_us, rfc3339
@@ -21,7 +21,6 @@ from tessera.queue.models import Receipt, Submit
 from tessera.queue.rows import NamedTask, RemovedTask
 from tessera.storage.port import Transaction
 
-REMOVED: Final = "was removed by retention"  # tells such a task from one that never existed in an error
 DAY_US: Final = DAY_SECONDS * SECOND_US
 KEY_BYTES: Final = 16  # length of the stored prefix of a key's SHA-256
 # A generated task id: a UUIDv7 in hex. Its first byte is lower than any ASCII letter or digit.
@@ -124,7 +123,7 @@ def under_keys(tx: Transaction, keys: Sequence[str]) -> dict[str, RemovedTask]:
 def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
     """Raise `NotFound`, with the date of removal, if the task was deleted by the retention policy."""
     if rows := visible(tx, caller, task_id):
-        raise NotFound(removal_message(rows[-1]))
+        raise NotFound(removal_message(rows[-1]), removed_on=day_text(rows[-1].removed_on))
 
 
 def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
@@ -179,10 +178,15 @@ def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool
     )
 
 
+def was_removed(error: TesseraError) -> bool:
+    """Return True if `error` is about a task that retention has removed, not one that never existed."""
+    return "removed_on" in error.extra
+
+
 def removal_message(row: RemovedTask) -> str:
     """Return the error message for a removed task."""
     return (
-        f"the task finished and {REMOVED} on {day_text(row.removed_on)}: "
+        f"the task finished and was removed by retention on {day_text(row.removed_on)}: "
         "only its id, idempotency keys and receipts remain"
     )
 

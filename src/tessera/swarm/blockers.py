@@ -27,6 +27,7 @@ RETRY_SECONDS: Final = 5.0
 BACKOFF_SHARE: Final = 0.1
 BACKOFF_SECONDS_MAX: Final = 60.0
 QUESTION_CHARS_MAX: Final = 2_000
+_RESOLVER: Final = "Tessera (no longer blocked)"  # the author of the answer that closes a problem
 NEEDS_ANSWER: Final = "needs an answer (`tessera questions list --open`)"  # introduces any other question
 
 
@@ -73,16 +74,18 @@ def resolve(context: Context, *, keep: Kind | None = None) -> None:
     for asked in context.handover.questions:
         if asked.answered_at is None and kind_of(asked) not in (None, Kind.DEPENDENCY, keep):
             with suppress(TesseraError):  # a person answered first, or this key may not answer
-                context.store.answer(asked.question_id, "Resolved.", worker=context.lease.worker)
+                context.store.answer(asked.question_id, "Resolved.", worker=_RESOLVER)
 
 
 def was_answered(context: Context, kind: Kind) -> bool:
     """Return True if a person answered a question about a `kind` problem on the current task.
 
-    Tessera's own automatic answer, "Resolved.", does not count.
+    Tessera's own answer does not count. Earlier releases gave it in the name of the worker that asked.
     """
     return any(
-        kind_of(asked) is kind and asked.answered_at is not None and asked.answer != "Resolved."
+        kind_of(asked) is kind
+        and asked.answered_at is not None
+        and asked.answered_by not in (_RESOLVER, asked.asked_by)
         for asked in context.handover.questions
     )
 

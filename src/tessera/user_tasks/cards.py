@@ -16,7 +16,7 @@ from tessera.storage.port import Transaction
 from tessera.user_tasks import stored
 from tessera.user_tasks.chains import Chain
 from tessera.user_tasks.loading import Loader, Step, by_serial
-from tessera.user_tasks.names import short_title
+from tessera.user_tasks.names import round_of, short_title
 from tessera.user_tasks.stages import FINAL_STAGES, Position, Stage, Stages
 
 AWAITED_MAX: Final = 3  # dependencies that a card names
@@ -50,7 +50,7 @@ class Card(Struct, frozen=True):
     model: str
     cost_usd: float
     sent_back: int
-    pull_request: stored.PullRequest | None
+    pull_request: stored.Record | None
     can_retry: bool
     can_cancel: bool
 
@@ -157,7 +157,6 @@ class CardMaker:
             if saved.program or worker:
                 agent, model = saved.program or worker, saved.model or (spent.model if spent else "")
         spending = (self._spending.get(step.row.serial) for step in (*chain.tasks, *chain.landings))
-        outcomes = (self._loader.outcomes.get(landing.task_id) for landing in chain.landings)
         return Card(
             task_id=first.task_id,
             last_id=last.task_id,
@@ -173,21 +172,21 @@ class CardMaker:
             agent=agent,
             model="" if model == agent else model,
             cost_usd=sum(spent.cost_usd for spent in spending if spent),
-            sent_back=sum(1 for outcome in outcomes if outcome and outcome.sent_back_as),
+            sent_back=max(round_of(step.task_id)[0] for step in chain.tasks),
             pull_request=self._pull_request(chain),
             can_retry=last.row.state in FAILED,
             can_cancel=last.row.state not in ENDED,
         )
 
-    def _pull_request(self, chain: Chain[Step]) -> stored.PullRequest | None:
+    def _pull_request(self, chain: Chain[Step]) -> stored.Record | None:
         for landing in reversed(chain.landings):
             saved = self.checkpoints.get(landing.row.serial)
             if saved and saved.pull_request and saved.pull_request.record.number is not None:
                 return saved.pull_request.record
             if landing.row.state == DONE:
                 outcome = self._loader.outcomes.get(landing.task_id)
-                if outcome and outcome.pull_request:
-                    return stored.PullRequest(url=outcome.pull_request)
+                if isinstance(outcome, stored.Landed) and outcome.pull_request:
+                    return stored.Record(outcome.branch, url=outcome.pull_request)
         return None
 
     def _titles(self, steps: Sequence[Step]) -> dict[str, str]:

@@ -1,19 +1,21 @@
-"""Group stored tasks into chains, one for each task that the user added.
+"""The lifecycle of a coding task: the one place that decides what has become of it.
 
-A chain holds the original task and the follow-up tasks that retry it, merge its branch or make requested
-changes. The most recent task decides the chain's status.
+A chain holds a task that the user added and its follow-up tasks. Each round has an agent's task, and then a
+landing that merges or accepts its work. Either can be requeued. The newest round decides the status.
+
+Why: docs/decisions/swarm.md#one-state-machine-follows-a-task
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import cached_property
 from typing import Generic, Protocol, TypeVar
 
-from tessera.transcripts.related_tasks import derived_id
-from tessera.user_tasks.names import JOIN_KIND
-from tessera.user_tasks.stored import Outcome
+from tessera.user_tasks.names import JOIN_KIND, derived_id, next_round_id, round_of
+from tessera.user_tasks.stored import Accepted, Outcome, Refused, SentBack
 
 
 class Status(StrEnum):
@@ -53,100 +55,141 @@ class Member(Protocol):
     def last_error(self) -> str | None:
         """The error of the task's last failed attempt."""
 
-    @property
-    def requeued_as(self) -> str | None:
-        """The id of the task that replaced this task after a requeue, or None."""
-
 
 M = TypeVar("M", bound=Member)
+M_co = TypeVar("M_co", bound=Member, covariant=True)
 
 
-@dataclass
-class Chain(Generic[M]):
-    """A task that the user added, together with its follow-up tasks.
+class Records(Protocol[M_co]):
+    """The stored facts from which a chain is built."""
 
-    Attributes:
-        tasks: The original task, its retries, and the tasks that make requested changes.
-        landings: The tasks that merge the resulting branch.
-        status: The status of the work as a whole. It is never `BLOCKED` here; callers determine that.
-    """
+    def lineage(self, task_id: str) -> Sequence[M_co]:
+        """Return a task and its requeues, oldest first, or nothing if the task cannot be read."""
 
-    tasks: list[M]  # the original, its requeues and its send-backs
-    landings: list[M]
-    last: M  # the task or landing that decides the status
-    status: Status = Status.TO_DO
-    reason: str = ""  # why it failed
+    def outcome(self, landing_id: str) -> Outcome | None:
+        """Return the output of a landing that is done, or None if it is no longer stored."""
+
+    def was_removed(self, task_id: str) -> bool:
+        """Return True if a task is known to have been removed by retention."""
+
+    def is_dismissed(self, task_id: str) -> bool:
+        """Return True if a person has decided not to retry a dead task."""
 
 
 @dataclass(frozen=True)
-class Snapshot(Generic[M]):
-    """A swarm's tasks at one moment, used to compute the status of each task that the user added.
+class Chain(Generic[M]):
+    """A task that the user added, together with its follow-up tasks."""
 
-    Attributes:
-        members: The agents' tasks and the merge tasks, by id. Each queue's tasks are in order of creation.
-        outcomes: The outputs of merge tasks, by id. A merge task that is done but not listed has succeeded.
-        unresolved: The ids of the failed tasks that still need the user's attention.
-        replaced: The ids of the tasks that were superseded because the user edited the plan file.
+    tasks: list[M]  # the original, its requeues and its rework tasks
+    landings: list[M]
+    landing: M | None  # of the newest round
+    outcome: Outcome | None  # of that landing
+    is_dismissed: bool
+    has_expired: bool  # retention has removed the record of how it ended
+
+    @property
+    def last(self) -> M:
+        """The task or landing that decides the status."""
+        return self.landing or self.tasks[-1]
+
+    @cached_property
+    def status(self) -> Status:
+        """The status of the work as a whole. It is never `BLOCKED`, which depends on open questions."""
+        match self.last.state, self.outcome:
+            case "cancelled", _:
+                return Status.CANCELLED
+            case "dead", _:
+                return Status.DISMISSED if self.is_dismissed else Status.FAILED
+            case "waiting", _:
+                return Status.WAITING
+            case "done", Refused():
+                return Status.FAILED
+            case "done", outcome if self.has_expired or not isinstance(outcome, SentBack):
+                return (
+                    Status.LANDED if self.landing and not isinstance(outcome, Accepted) else Status.UNCHANGED
+                )
+        return Status.TO_DO  # also if the next round was enqueued just after the tasks were read
+
+    @property
+    def reason(self) -> str:
+        """Why the work failed, or an empty string."""
+        if isinstance(self.outcome, Refused):
+            return self.outcome.why
+        return (self.last.state == "dead" and self.last.last_error) or ""
+
+
+def follow(records: Records[M], task_id: str) -> Chain[M] | None:
+    """Follow an agent's task to its newest round. Return None if the task cannot be read.
+
+    A round is enqueued before the previous one ends. Reading in order therefore misses no round, even if
+    `records` reads from a store that is changing.
     """
+    if not (lineage := records.lineage(task_id)):
+        return None
+    tasks: list[M] = []
+    landings: list[M] = []
+    while lineage and lineage[-1] not in tasks:
+        tasks += lineage
+        landing_id, is_done = derived_id("land", lineage[-1].task_id), lineage[-1].state == "done"
+        landings += (tries := records.lineage(landing_id) if is_done else ())
+        landing, outcome, has_expired = None, None, is_done and records.was_removed(landing_id)
+        if tries and (landing := tries[-1]).state == "done":
+            has_expired = (outcome := records.outcome(tries[-1].task_id)) is None
+        # Rounds are named after the requeue that did the first work.
+        named = lineage[0] if round_of(lineage[0].task_id)[0] else lineage[-1]
+        next_id = outcome.sent_back_as if isinstance(outcome, SentBack) else next_round_id(named.task_id)
+        while not (lineage := records.lineage(next_id)) and records.was_removed(next_id):
+            next_id, has_expired = next_round_id(next_id), True
+    is_dismissed = records.is_dismissed((landing or tasks[-1]).task_id)
+    return Chain(tasks, landings, landing, outcome, is_dismissed, has_expired)
 
-    members: Mapping[str, M]
-    outcomes: Mapping[str, Outcome]
-    unresolved: Container[str]
-    replaced: Container[str]
 
-    def chains(self, queues: Container[str]) -> list[Chain[M]]:
-        """Return a `Chain` (a task and its follow-ups) for each user-added task in `queues`, oldest first."""
-        found: dict[str, Chain[M]] = {}  # by the deciding task
-        counted: set[str] = set()
-        for task in self.members.values():  # a task precedes those that continue it
-            is_own = task.queue in queues and task.kind != JOIN_KIND
-            if is_own and task.task_id not in counted and task.task_id not in self.replaced:
-                chain = Chain([], [], task)
-                chain.status, chain.reason = self._follow(chain, task)
-                if chain.last.task_id in found:  # `requeued_as` skips the earlier of several requeues
-                    found[chain.last.task_id].tasks.append(task)
-                else:
-                    found[chain.last.task_id] = chain
+class Snapshot(Generic[M]):
+    """The `Records` of many tasks, which were loaded together."""
+
+    def __init__(
+        self,
+        members: Sequence[tuple[M, str | None]],
+        outcomes: Mapping[str, Outcome | None],
+        unresolved: Container[str],
+    ) -> None:
+        """Index the loaded tasks.
+
+        Args:
+            members: Each task and landing with the id of its latest requeue, oldest first.
+            outcomes: The outputs of the landings, by id.
+            unresolved: The ids of the dead tasks that have not been dismissed.
+        """
+        self._outcomes, self._unresolved = outcomes, unresolved
+        self._members = [task for task, _ in members]
+        self._lineages: dict[str, list[M]] = {}
+        for task, latest in members:
+            self._lineages[task.task_id] = self._lineages.setdefault(latest or task.task_id, [])
+            self._lineages[task.task_id].append(task)
+        self._rounds = {first: number for number, first in sorted(map(round_of, self._lineages))}
+
+    def lineage(self, task_id: str) -> Sequence[M]:
+        return self._lineages.get(task_id, ())
+
+    def outcome(self, landing_id: str) -> Outcome | None:
+        return self._outcomes.get(landing_id)
+
+    def was_removed(self, task_id: str) -> bool:
+        number, first = round_of(task_id)
+        return task_id not in self._lineages and number < self._rounds.get(first, 0)
+
+    def is_dismissed(self, task_id: str) -> bool:
+        return task_id not in self._unresolved
+
+    def chains(self, queues: Container[str], replaced: Container[str]) -> list[Chain[M]]:
+        """Return a chain for each of the user's tasks in `queues`, oldest first.
+
+        `replaced` has the ids of the tasks to omit, because an edit of their plan has superseded them.
+        """
+        found, counted = [], set[str]()
+        for task in self._members:  # a task precedes those that continue it
+            is_own = task.queue in queues and task.kind != JOIN_KIND and task.task_id not in replaced
+            if is_own and task.task_id not in counted and (chain := follow(self, task.task_id)):
+                found.append(chain)
                 counted.update(each.task_id for each in chain.tasks)
-        return list(found.values())
-
-    def _follow(self, chain: Chain[M], task: M) -> tuple[Status, str]:
-        """Add `task` to `chain`, along with the follow-up tasks that retry it, or merge or fix its branch.
-
-        Return the chain's status and, if it failed, the reason.
-        """
-        task = chain.last = self._latest(task, chain.tasks)
-        if task.state != "done":
-            return self._unfinished(task, if_cancelled=Status.CANCELLED)
-        landing = self.members.get(derived_id("land", task.task_id))
-        if landing is None:
-            return Status.UNCHANGED, ""
-        landing = chain.last = self._latest(landing, chain.landings)
-        if landing.state != "done":
-            return self._unfinished(landing, if_cancelled=Status.FAILED)
-        outcome = self.outcomes.get(landing.task_id)
-        if outcome is None or outcome.why is None:
-            return Status.LANDED, ""
-        if outcome.sent_back_as is None:
-            return Status.FAILED, outcome.why
-        again = self.members.get(outcome.sent_back_as)  # missing if another machine has only just enqueued it
-        return (Status.TO_DO, "") if again is None or again in chain.tasks else self._follow(chain, again)
-
-    def _latest(self, task: M, passed: list[M]) -> M:
-        """Return the newest task that replaced `task` through requeuing, or else `task` itself.
-
-        Each task visited on the way is appended to `passed`.
-        """
-        passed.append(task)
-        while task.requeued_as is not None and task.requeued_as in self.members:
-            task = self.members[task.requeued_as]
-            passed.append(task)
-        return task
-
-    def _unfinished(self, task: M, if_cancelled: Status) -> tuple[Status, str]:
-        if task.state == "cancelled":
-            return if_cancelled, "its landing was cancelled"
-        if task.state == "dead":
-            status = Status.FAILED if task.task_id in self.unresolved else Status.DISMISSED
-            return status, task.last_error or ""
-        return Status.WAITING if task.state == "waiting" else Status.TO_DO, ""
+        return found

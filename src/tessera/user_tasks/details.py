@@ -11,6 +11,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import DONE
 from tessera.queue import tasks
 from tessera.queue.models import TaskRef
+from tessera.reviews.verdicts import Review
 from tessera.storage.port import Transaction
 from tessera.user_tasks import stored
 from tessera.user_tasks.cards import Card, CardMaker
@@ -23,8 +24,8 @@ class Landing(Struct, frozen=True):
 
     task_id: str
     outcome: stored.Outcome | None
-    review: stored.ReviewState | None
-    checks: tuple[stored.Check, ...]
+    review: Review | None
+    checks: tuple[stored.Checked, ...]
 
 
 class Details(Struct, frozen=True):
@@ -79,9 +80,9 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
 
 def _landing(task_id: str, outcome: stored.Outcome | None, saved: stored.Checkpoint | None) -> Landing:
     saved = saved or stored.Checkpoint()
-    checks = outcome.checked if outcome else ()
+    checks = outcome.checked if isinstance(outcome, stored.Landed) else ()
     if not checks and saved.pull_request and saved.pull_request.checked:
         checks = (saved.pull_request.checked,)
     if not checks and saved.advance and saved.advance.check:
-        checks = (stored.Check(saved.advance.check),)
+        checks = (stored.Checked(saved.advance.check, saved.advance.tip),)
     return Landing(task_id, outcome, saved.review, checks)

@@ -15,10 +15,16 @@ from tessera.lineage.lineages import Lineages
 from tessera.queue import tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
-from tessera.transcripts.related_tasks import derived_id
 from tessera.user_tasks import stored
 from tessera.user_tasks.chains import Chain, Snapshot
-from tessera.user_tasks.names import LANDING_QUEUE_SUFFIX, REPLACED, original_id, with_landings
+from tessera.user_tasks.names import (
+    LANDING_QUEUE_SUFFIX,
+    REPLACED,
+    derived_id,
+    next_round_id,
+    original_id,
+    with_landings,
+)
 
 TASKS_MAX: Final = 1_500  # of each state
 _NO_SERIAL: Final = 2**53
@@ -128,8 +134,11 @@ class Loader:
         members = {step.task_id: step for _, step in sorted(self.steps.items())}
         unresolved = {name for name, step in members.items() if step.row.cancel_reason is None}
         replaced = {name for name, step in members.items() if step.row.cancel_reason == REPLACED}
-        found, kinds = Snapshot(members, self.outcomes, unresolved, replaced), self._caller.kinds
-        return [chain for chain in found.chains(self.queues) if kinds is None or chain.tasks[0].kind in kinds]
+        snapshot = Snapshot(
+            [(step, step.requeued_as) for step in members.values()], self.outcomes, unresolved
+        )
+        found, kinds = snapshot.chains(self.queues, replaced), self._caller.kinds
+        return [chain for chain in found if kinds is None or chain.tasks[0].kind in kinds]
 
     def _keep(self, rows: Iterable[TaskRow]) -> list[Step]:
         new = {
@@ -144,12 +153,13 @@ class Loader:
     def _linked_ids(self, steps: list[Step]) -> set[str]:
         done = [step for step in steps if step.row.state == DONE]
         ids = {derived_id("land", step.task_id) for step in done if step.queue in self.queues}
+        ids.update(next_round_id(step.task_id) for step in steps if step.queue in self.queues)
         ids.update(original_id(step.task_id) for step in steps if ":" in step.task_id)
         ids.update(step.task_id.removeprefix("land:") for step in steps)
         landings = (step for step in done if step.queue not in self.queues)
         for serial, output in by_serial(self.tx, "last_outputs", landings).items():
-            if outcome := stored.decode(output.text, stored.Outcome):
+            if outcome := stored.outcome_in(stored.decode(output.text, object)):
                 self.outcomes[self.steps[serial].task_id] = outcome
-                if outcome.sent_back_as:
+                if isinstance(outcome, stored.SentBack):
                     ids.add(outcome.sent_back_as)
         return ids

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Collection
 from typing import Any, Final
@@ -11,8 +12,32 @@ LANDING_QUEUE_SUFFIX: Final = ".landing"
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.
 JOIN_KIND: Final = "tessera.join"
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
-AWAITS_REVIEWER: Final = "waiting for a reviewer"  # the progress of a landing before its review is saved
+TASK_ID_CHARS_MAX: Final = 128
+_REWORK: Final = re.compile(r"again(\d{1,9}):(.+)")
 _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
+
+
+def derived_id(prefix: str, task_id: str) -> str:
+    """Return the id of a follow-up task, such as "land:ID" for the task that merges ID's branch.
+
+    If the result would be too long, `task_id` is replaced by its hash.
+    """
+    derived = f"{prefix}:{task_id}"
+    if len(derived) <= TASK_ID_CHARS_MAX:
+        return derived
+    return f"{prefix}:{hashlib.sha256(task_id.encode()).hexdigest()}"
+
+
+def round_of(task_id: str) -> tuple[int, str]:
+    """Split a rework task's id, so that "again2:ID" gives `(2, "ID")`. Any other task is in round 0."""
+    match = _REWORK.fullmatch(task_id)
+    return (int(match[1]), match[2]) if match else (0, task_id)
+
+
+def next_round_id(task_id: str) -> str:
+    """Return the id of the rework task that follows `task_id`."""
+    number, first = round_of(task_id)
+    return derived_id(f"again{number + 1}", first)
 
 
 def original_id(task_id: str) -> str:

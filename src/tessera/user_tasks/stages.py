@@ -16,7 +16,7 @@ from tessera.reviews import questions as review_questions
 from tessera.user_tasks import problems, stored
 from tessera.user_tasks.chains import Chain, Status
 from tessera.user_tasks.loading import TASKS_MAX, Loader, Step, by_serial
-from tessera.user_tasks.names import AWAITS_REVIEWER, JOIN_KIND
+from tessera.user_tasks.names import JOIN_KIND
 from tessera.user_tasks.stored import Awaited
 
 _LINKS_MAX: Final = 10 * TASKS_MAX
@@ -155,10 +155,10 @@ class Stages:
     def _landing(self, landing: Step, line: str) -> Position:
         progress, since = self._progress.get(landing.row.serial), landing.row.created_at
         saved = stored.decode(progress.checkpoint if progress else None, stored.Checkpoint)
-        if line == AWAITS_REVIEWER:
-            return Position(Stage.IN_REVIEW, since, line)
-        if saved and saved.review and not saved.review.approvers:
-            idle = "the verdict is in" if saved.review.was_asked else AWAITS_REVIEWER
+        if saved and (not saved.review.approvers if saved.review else saved.awaits_reviewer):
+            idle = (
+                "the verdict is in" if saved.review and saved.review.was_asked else "waiting for a reviewer"
+            )
             return Position(Stage.IN_REVIEW, since, line or idle)
         if saved and saved.pull_request and (awaited := saved.pull_request.waiting_for):
             stage = Stage.IN_REVIEW if awaited in (Awaited.REVIEW, Awaited.MERGE) else Stage.CHECKING

@@ -23,10 +23,10 @@ from tessera.reviews import questions as review_questions
 from tessera.swarm import blockers
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
+from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
-from tessera.swarm.supervisor.progress import read_title
 
 if TYPE_CHECKING:
     from tessera import models

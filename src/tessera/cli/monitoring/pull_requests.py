@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from tessera.swarm.lifecycle import pull_request_state as state
 from tessera.swarm.lifecycle import tasks as landings
-from tessera.swarm.lifecycle.record import BRANCH_PREFIX
+from tessera.user_tasks.stored import BRANCH_PREFIX
 
 if TYPE_CHECKING:
     from tessera import models

@@ -19,8 +19,9 @@ from tessera.cli.tasks.history import Entry, HistoryReader, TaskHistory, entry_t
 from tessera.core.errors import Forbidden, NotFound, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES
-from tessera.transcripts import display, related_tasks
+from tessera.transcripts import display
 from tessera.transcripts.models import TranscriptEntry
+from tessera.user_tasks import related_tasks
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -32,7 +32,7 @@ from tessera.reviews import questions
 from tessera.reviews.verdicts import APPROVE, REJECT, Verdict
 from tessera.swarm import blockers
 from tessera.swarm.config import DEFAULT_QUEUE
-from tessera.swarm.lifecycle import task_status
+from tessera.swarm.dependencies import task_status
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.processes import STOP_SECONDS, Signals

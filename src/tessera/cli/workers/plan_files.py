@@ -15,8 +15,8 @@ from tessera.library import Tessera
 from tessera.plans import identity, preview, reading, storing, tasks
 from tessera.plans.model import Remark
 from tessera.swarm import config
+from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.lifecycle import task_status
 from tessera.swarm.supervisor import default_store
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 
@@ -95,7 +95,8 @@ class PlanFile:
         }
         with suppress(Forbidden, NotFound, ScopeDenied):  # the landing queue is missing or unreadable
             for task in task_status.of_queue(store, self._queue) if done else ():
-                if task.status is task_status.Status.FAILED and (item := done.get(task.task_ids[0])):
+                has_stopped = task.status in (task_status.Status.FAILED, task_status.Status.CANCELLED)
+                if has_stopped and (item := done.get(task.task_ids[0])):
                     counts.statuses[item] = storing.Status.FAILED
                     text = (
                         "was rejected. To redo it, reword its title"

@@ -178,8 +178,8 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
 
     from tessera.core.errors import TesseraError
     from tessera.swarm import config
+    from tessera.swarm.dependencies import task_status
     from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
-    from tessera.swarm.lifecycle import task_status
     from tessera.swarm.supervisor import leftovers, processes, reported, web_ui_key
     from tessera.swarm.supervisor.undo import clear
     from tessera.worker.command_handler import store_environment

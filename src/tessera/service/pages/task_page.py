@@ -18,8 +18,8 @@ from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.transcripts import RECENT, by_attempt
 from tessera.service.pages.workflow import DETAILS, WORKFLOW, head_of
 from tessera.service.responses import Response
-from tessera.transcripts.recent import Recent
 from tessera.triage.task_details import About, about
+from tessera.user_tasks.recent import Recent
 from tessera.workflows.details import AskDetails, AskHistory, History
 from tessera.workflows.folding import group
 from tessera.workflows.members import Workflow, counts

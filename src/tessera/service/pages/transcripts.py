@@ -11,8 +11,8 @@ from tessera.core.limits import PAGE_MAX
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.responses import Response
-from tessera.transcripts import recent
 from tessera.transcripts.display import Block, Layout
+from tessera.user_tasks import recent
 
 RECENT = Guarded(recent.recent, None)
 

@@ -12,17 +12,16 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
-from tessera.core.limits import PAGE_MAX, SECOND_US
-from tessera.core.paging import all_pages
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
-from tessera.queue.models import Question, QueueCounts, TaskView
+from tessera.queue.models import Question, QueueCounts
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Kind
 from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle.listing import read_title, tasks_in
 from tessera.swarm.lifecycle.resolution import Dependency, State
-from tessera.swarm.supervisor.progress import read_title
 
 RUN: Final = "run"
 RECHECK: Final = "recheck"
@@ -115,12 +114,6 @@ def resume(store: Tessera, queues: Sequence[str] | None = None) -> None:
             for question in questions if failed is None else ():
                 with suppress(InvalidState, NotFound):  # another worker or a person was faster
                     store.answer(question.question_id, RECHECK)
-
-
-def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
-    """Yield all tasks in `queue` that have the given `state`, oldest first."""
-    for page in all_pages(store.tasks, queue, state, limit=PAGE_MAX):
-        yield from page.tasks
 
 
 class Monitor:

@@ -12,7 +12,6 @@ from contextlib import suppress
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.queue.removed_tasks import REMOVED
 from tessera.swarm.git import provenance
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import Git
@@ -20,7 +19,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.outcomes import Landed
-from tessera.swarm.lifecycle.resolution import Dependency, State
+from tessera.swarm.lifecycle.resolution import Dependency
 from tessera.swarm.lifecycle.work import Work, stored_output, work_in
 
 
@@ -33,8 +32,8 @@ def included_in(store: Tessera, repository: Repository, task: TaskView, work: Wo
     absent = {commit for commit in work.includes if not provenance.landed_as(git, commit, tip, *work.bases)}
     branches = []
     for dependency, parts in _sources(store, task, work) if absent else ():
-        landed = resolution.landing_of(store, dependency)
-        if _is_gone(repository, landed, tip) if landed else _has_expired(store, dependency):
+        landed = dependency.landed
+        if _is_gone(repository, landed, tip) if landed else dependency.has_expired:
             branches += [part.branch for part in parts if part.commit in absent and _differs(git, part, tip)]
     return sorted(set(branches))
 
@@ -62,17 +61,6 @@ def _is_gone(repository: Repository, landed: Landed, tip: str) -> bool:
         landed.landed, HEADS + landed.into
     )
     return not is_elsewhere and not repository.clone.git.is_ancestor(landed.landed, tip)
-
-
-def _has_expired(store: Tessera, dependency: Dependency) -> bool:
-    """Return True if retention has removed a dependency's landing or its outcome, so it may have landed."""
-    if dependency.state is not State.DONE or dependency.task is None:
-        return dependency.state is State.LANDED
-    try:
-        store.task(landing_tasks.landing_id(dependency.task.task_id))
-    except (Forbidden, NotFound, ScopeDenied) as error:
-        return REMOVED in error.detail
-    return False
 
 
 def _differs(git: Git, work: Work, tip: str) -> bool:

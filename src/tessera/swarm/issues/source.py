@@ -19,6 +19,7 @@ from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.swarm.dependencies import blocked
+from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
 from tessera.swarm.issues import status_comment
 from tessera.swarm.issues.admission import Admission, read
@@ -29,7 +30,6 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.lifecycle.resolution import State
-from tessera.swarm.lifecycle.task_status import Status, UserTask
 from tessera.swarm.spec import WorkerSpec
 
 READY_MAX: Final = 50  # further issues wait, so that a large backlog does not use up the rate limit
@@ -135,14 +135,14 @@ class IssueSource:
 
     def _update(self, number: int, task: UserTask) -> None:
         """Update the status comment on issue `number`. Close the issue once its fix is pushed."""
-        memory, landing = self._memory[number], status_comment.final_landing(self._store, task)
-        state = task.status, task.last.task_id, task.last.state, task.last.updated_at, landing is None
+        memory, final = self._memory[number], status_comment.final_landing(self._store, task)
+        state = task.status, task.last.task_id, task.last.state, task.last.updated_at, final is None
         memory.may_have_landed = False
         if memory.described != state:
             self._report(number, Report(status_comment.describe(self._store, task), id_of(task)))
             memory.described = state
-        if landing and (landed := status_comment.landed(self._store, landing)) and landed.pushed_to:
-            if self._was_reopened(number, landing):
+        if final and final.landing and final.landed and final.landed.pushed_to:
+            if self._was_reopened(number, final.landing):
                 self._tasks.mark_ended(task)  # so that the next poll creates a new task
             else:
                 self._forge.close_issue(number)

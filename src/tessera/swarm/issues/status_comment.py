@@ -6,21 +6,19 @@ The comment may be public, so it never quotes an error or an agent's output.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 from tessera.library import Tessera
-from tessera.queue.models import TaskView
+from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.forges.model import Comment, Forge, ForgeNotFound
-from tessera.swarm.lifecycle import outcomes, resolution
+from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.lifecycle.resolution import Dependency, State
-from tessera.swarm.lifecycle.task_status import Status, UserTask
-from tessera.swarm.lifecycle.work import stored_output
 
 RESTART: Final = "To start over, remove the label, wait for this comment to change, and add the label again."
 QUEUED: Final = "Queued."
@@ -66,24 +64,11 @@ def write(forge: Forge, number: int, report: Report) -> None:
             forge.delete_comment(duplicate.id)
 
 
-def final_landing(store: Tessera, task: UserTask) -> TaskView | None:
-    """Return the task that merged `task`'s branch, or None if the branch is not merged yet.
-
-    If subtasks did all the work, return the task that performed the last of their merges.
-    """
-    if task.status is not Status.UNCHANGED:
-        return store.task(task.last.task_id) if task.status is Status.LANDED else None
-    subtasks = list(_subtasks(store, store.task(task.last.task_id)))
-    if any(each.state not in (State.LANDED, State.DONE) for each in subtasks):
-        return None
-    landings = (each.landing for each in subtasks if each.landing)
-    return max(landings, key=lambda landing: landing.updated_at, default=None)
-
-
-def landed(store: Tessera, landing: TaskView | None) -> outcomes.Landed | None:
-    """Return the result of the merge task `landing`, or None if it has not merged anything."""
-    outcome = landing and outcomes.parse(stored_output(store, landing.task_id))
-    return outcome if isinstance(outcome, outcomes.Landed) else None
+def final_landing(store: Tessera, task: UserTask) -> Dependency | None:
+    """Return the state of `task` if it has landed, or of its last subtask if the subtasks did the work."""
+    is_done = task.status in (Status.LANDED, Status.UNCHANGED)
+    work = resolution.resolve(store, task.task_ids[-1]) if is_done else None
+    return resolution.final_landing(store, work) if work else None
 
 
 def describe(store: Tessera, task: UserTask) -> str:
@@ -91,7 +76,7 @@ def describe(store: Tessera, task: UserTask) -> str:
     last = task.last
     is_landing = last.kind == landing_tasks.KIND
     logs = f"`tessera logs {landing_tasks.original_id(task.task_ids[0])}`"
-    if outcome := landed(store, final_landing(store, task)):
+    if (final := final_landing(store, task)) and (outcome := final.landed):
         where = "" if outcome.pushed_to else ", which has not been pushed"
         through = f", through {outcome.pull_request}" if outcome.pull_request else ""
         return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."
@@ -127,19 +112,6 @@ def _awaited_by(store: Tessera, task_id: str) -> list[str]:
     dependencies = (resolution.resolve(store, each) for each in store.task(task_id).depends_on)
     pending = (each for each in dependencies if each and each.state in (State.UNFINISHED, State.LANDING))
     return [f"#{origin.number}" for each in pending if each.task and (origin := origin_in(each.task.brief))]
-
-
-def _subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
-    """Yield the current state of each subtask of `task`.
-
-    Recurse into the subtasks that finished with nothing to merge, since their own subtasks may have done the
-    work.
-    """
-    for member in landing_tasks.lineage_of(store, task):
-        for subtask in filter(None, (resolution.resolve(store, child) for child in member.children)):
-            yield subtask
-            if subtask.state is State.DONE and subtask.task:
-                yield from _subtasks(store, subtask.task)
 
 
 def _own(forge: Forge, comments: Sequence[Comment]) -> list[Comment]:

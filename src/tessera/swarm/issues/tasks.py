@@ -19,13 +19,14 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
 from tessera.queue.titles import TITLE_CHARS
+from tessera.swarm.dependencies import task_status
+from tessera.swarm.dependencies.task_status import UserTask
 from tessera.swarm.forges.model import Issue
 from tessera.swarm.issues.text import TaskText
-from tessera.swarm.lifecycle import resolution, task_status
+from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import ORIGIN, Origin
 from tessera.swarm.lifecycle.resolution import State
-from tessera.swarm.lifecycle.task_status import UserTask
 
 ENDED: Final = "The issue was closed or lost its label."
 

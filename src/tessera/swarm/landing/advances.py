@@ -10,27 +10,13 @@ from contextlib import suppress
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.errors import StaleLease
-from tessera.swarm.landing import checkpoint
+from tessera.swarm.lifecycle import checkpoint
+from tessera.user_tasks.stored import Advance as Advance
 from tessera.worker import Context
 
 _KEY: Final = "advance"
-
-
-class Advance(Struct, frozen=True, omit_defaults=True):
-    """A record that the merge queue is about to merge one agent's branch as `commit`.
-
-    The record is saved before the target branch moves, so it can describe a merge that never happened. To be
-    sure, check that the target branch contains `commit`.
-    """
-
-    base: str  # the commit to which the branch was added; equal to `commit` if that changed nothing
-    commit: str
-    tip: str  # the batch's last commit
-    check: str | None = None  # the command that has passed on `tip`
-    only_ticks: bool = False
 
 
 def save(context: Context, advance: Advance) -> None:

@@ -24,6 +24,7 @@ from tessera.swarm.permissions.rules import ANSWER_SCHEMA
 from tessera.swarm.runners.commit_message import summary_of
 from tessera.swarm.transcript import recording
 from tessera.triage.causes import error_summary
+from tessera.user_tasks.names import derived_id
 from tessera.worker import Context, Failed, Park, Release
 
 SENT_BACK_MAX: Final = 5  # after this many times the landing fails; requeueing it allows one more
@@ -113,10 +114,13 @@ class Pipeline:
         If the merge has to wait, return a `Release` object (retry later) or a `Park` object (ask a person).
         """
         candidate = _candidate(lease, context)
-        again = tasks.sent_back_as(context.store, candidate.task)
-        if again is not None and (returned := split_brief(again.brief)[1]):  # by a lease that then crashed
+        chain = tasks.chain_of(context.store, candidate.task.task_id)
+        again = chain.tasks[-1] if chain else candidate.task
+        # A person may have started the next round, or a lease that then crashed.
+        if again.task_id != candidate.task.task_id and (returned := split_brief(again.brief)[1]):
             blockers.resolve(context)
-            return msgspec.to_builtins(SentBack(again.task_id, returned.branch, returned.why))
+            next_id = derived_id(f"again{len(candidate.causes) + 1}", returned.task)
+            return msgspec.to_builtins(SentBack(next_id, returned.branch, returned.why))
         context.shows_life(lambda: True)  # every step has its own time limit
         try:
             for stage in () if candidate.is_unchanged else self._stages:

@@ -15,13 +15,11 @@ from msgspec import Struct
 from tessera.core.errors import NotFound
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.swarm.dependencies.blocked import tasks_in
-from tessera.swarm.landing import checkpoint
-from tessera.swarm.lifecycle import resolution, tasks
-from tessera.swarm.lifecycle.outcomes import Checked
-from tessera.swarm.lifecycle.record import Record
+from tessera.swarm.lifecycle import checkpoint, resolution, tasks
+from tessera.swarm.lifecycle.listing import tasks_in
 from tessera.swarm.lifecycle.work import split_brief
 from tessera.user_tasks.stored import Awaited as Awaited
+from tessera.user_tasks.stored import Publication, Record
 from tessera.worker import Context
 
 KEY: Final = "pull_request"  # in the checkpoint, which other stages share
@@ -41,15 +39,12 @@ class Link(Struct, frozen=True):
         return f"{text}. {_NO_CI}" if self.waiting_for is Awaited.CI_START else text
 
 
-class State(Struct, omit_defaults=True):
+class State(Publication, omit_defaults=True):
     """Tessera's saved progress on one pull request. Times are in microseconds, by the store's clock."""
 
-    record: Record
     is_pushed: bool = False  # the branch has this landing's work, or needs nothing of it
     is_shown: bool = False  # the pull request was still open when it had that work
     is_unchanged: bool = False  # the agent has changed nothing, and no person has reacted yet
-    checked: Checked | None = None  # the last local check that passed
-    waiting_for: Awaited | None = None
     fingerprint: str = ""  # of the activity that was last acted on
     changed_at: int = 0  # when the fingerprint last changed
     head_at: int = 0  # when the head was first seen

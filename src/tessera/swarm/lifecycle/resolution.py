@@ -1,7 +1,6 @@
 """Find out whether a task that another task depends on is unfinished, failed or merged.
 
-One piece of work can span several tasks, so this can take several lookups. Retries, fixes and the merge all
-run as separate tasks.
+This reduces the status from `tessera.user_tasks.chains` to what a dependent task needs to know.
 """
 
 from __future__ import annotations
@@ -11,13 +10,13 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
-from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease, Outcome, TaskView
-from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import stored_output
+from tessera.user_tasks import stored
+from tessera.user_tasks.chains import Status
 
 UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies whose work had not landed
 
@@ -26,10 +25,21 @@ class State(Enum):
     """The state of a task that another task depends on. `LANDED` means that its branch was merged."""
 
     LANDED = auto()
-    DONE = auto()  # without a landing
-    LANDING = auto()
+    DONE = auto()  # with nothing to merge, or without a landing
+    LANDING = auto()  # or waiting to be accepted
     UNFINISHED = auto()  # it was requeued or sent back
     FAILED = auto()
+
+
+_FINAL: Final = {Status.LANDED: State.LANDED, Status.UNCHANGED: State.DONE} | dict.fromkeys(
+    (Status.FAILED, Status.DISMISSED, Status.CANCELLED), State.FAILED
+)
+_FAILURES: Final = {"dead": "failed", "cancelled": "was cancelled"}
+_LANDING_FAILURES: Final = {
+    "dead": "could not land",
+    "cancelled": "had its landing cancelled",
+    "done": "a person refused to land",
+}
 
 
 @dataclass(frozen=True)
@@ -41,6 +51,13 @@ class Dependency:
     task: TaskView | None = None  # the latest requeue or send-back; None if it cannot be read
     landing: TaskView | None = None
     failure: str = ""  # completes "which …"
+    outcome: stored.Outcome | None = None  # of the landing
+    has_expired: bool = False  # retention has removed the landing or its outcome, so it may have landed
+
+    @property
+    def landed(self) -> stored.Landed | None:
+        """Where the work has landed. None if it has not, or if that record has expired."""
+        return self.outcome if isinstance(self.outcome, stored.Landed) else None
 
     @property
     def deciding(self) -> TaskView | None:
@@ -60,36 +77,39 @@ class Dependency:
 
 def resolve(store: Tessera, task_id: str) -> Dependency | None:
     """Return the state of a dependency, or None if it was removed or the API key cannot read it."""
-    task = _latest(store, task_id)
-    if task is None:
+    if (chain := landing_tasks.chain_of(store, task_id)) is None:
         return None
-    while task.state == "done" and (again := landing_tasks.sent_back_as(store, task)):
-        task = _latest(store, again.task_id) or again
-    if task.state != "done":
-        failure = _failure(task.state)
-        return Dependency(task_id, State.FAILED if failure else State.UNFINISHED, task, failure=failure)
-    landing = _latest(store, landing_tasks.landing_id(task.task_id))
-    if landing is None:
-        return Dependency(task_id, State.DONE, task)
-    if _failure(landing.state):
-        failure = "could not land" if landing.state == "dead" else "had its landing cancelled"
-        return Dependency(task_id, State.FAILED, task, landing, failure)
-    if landing.state != "done":
-        return Dependency(task_id, State.LANDING, task, landing)
-    outcome = outcomes.parse(stored_output(store, landing.task_id))
-    if isinstance(outcome, outcomes.Refused):
-        return Dependency(task_id, State.FAILED, task, landing, "a person refused to land")
-    if isinstance(outcome, outcomes.SentBack) and landing_tasks.sent_back_as(store, task):
-        return resolve(store, task_id)  # it was sent back between the reads above
-    return Dependency(task_id, State.LANDED, task, landing)
+    state = _FINAL.get(chain.status, State.LANDING if chain.landing else State.UNFINISHED)
+    failure = (
+        (_LANDING_FAILURES if chain.landing else _FAILURES)[chain.last.state] if state is State.FAILED else ""
+    )
+    return Dependency(
+        task_id, state, chain.tasks[-1], chain.landing, failure, chain.outcome, chain.has_expired
+    )
 
 
-def landing_of(store: Tessera, dependency: Dependency) -> outcomes.Landed | None:
-    """Return where a dependency has landed. Return None if it has not, or if that record has expired."""
-    if dependency.state is not State.LANDED or dependency.landing is None:
+def final_landing(store: Tessera, work: Dependency) -> Dependency | None:
+    """Return `work` if it has landed. If its subtasks delivered all of it, return the last one to land."""
+    if work.state is not State.DONE or work.task is None:
+        return work if work.state is State.LANDED else None
+    found = list(subtasks(store, work.task))
+    if any(each.state not in (State.LANDED, State.DONE) for each in found):
         return None
-    outcome = outcomes.parse(stored_output(store, dependency.landing.task_id))
-    return outcome if isinstance(outcome, outcomes.Landed) else None
+    landed = {each.landing.updated_at: each for each in found if each.landing and each.state is State.LANDED}
+    return landed[max(landed)] if landed else None
+
+
+def subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
+    """Yield the current state of each subtask of `task`.
+
+    Recurse into the subtasks that finished with nothing to merge, since their own subtasks may have done the
+    work.
+    """
+    for member in landing_tasks.lineage_of(store, task):
+        for subtask in filter(None, (resolve(store, child) for child in member.children)):
+            yield subtask
+            if subtask.state is State.DONE and subtask.task:
+                yield from subtasks(store, subtask.task)
 
 
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
@@ -104,7 +124,7 @@ def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:
     def add(task_id: str) -> None:
         if task_id in found:
             return
-        failure = _failure(states.get(task_id, "done"))
+        failure = _FAILURES.get(states.get(task_id, ""), "")
         unreadable = Dependency(task_id, State.FAILED if failure else State.DONE, failure=failure)
         found[task_id] = dependency = resolve(store, task_id) or unreadable
         if is_join(dependency) and dependency.state is State.DONE:
@@ -136,6 +156,8 @@ def results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
         elif not is_join(dependency):
             has_output = task.state == "done" and dependency.state is not State.FAILED
             output = stored_output(store, task.task_id) if has_output else None
+            if output and isinstance(dependency.outcome, stored.Accepted):  # its commits never land
+                output = {"answer": output.get("answer"), "branch": None}
             state = "not landed" if task.state == "done" and not has_output else task.state
             yield Outcome(task.task_id, task.kind, state, output, None, None)
 
@@ -146,14 +168,3 @@ def subtask_results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
         subtask = resolve(store, child.task_id) if child.state == "done" else None
         has_failed = subtask is not None and subtask.state is State.FAILED
         yield Outcome(child.task_id, child.kind, "not landed", None, None, None) if has_failed else child
-
-
-def _latest(store: Tessera, task_id: str) -> TaskView | None:
-    try:
-        return store.task(task_id, follow=True)
-    except (Forbidden, NotFound, ScopeDenied):
-        return None
-
-
-def _failure(state: str) -> str:
-    return {"dead": "failed", "cancelled": "was cancelled"}.get(state, "")

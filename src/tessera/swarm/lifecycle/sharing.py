@@ -20,6 +20,7 @@ from tessera.swarm import blockers
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import other_clones, resolution, tasks
 from tessera.swarm.lifecycle.resolution import State
+from tessera.user_tasks.stored import Accepted
 
 ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the swarm after its last task
 _PRIVATE: Final = "private-work"
@@ -81,7 +82,8 @@ def reconcile(store: Tessera, repository: Repository, queues: Sequence[str]) -> 
 
 
 def _state(store: Tessera, task_id: str) -> State | None:
-    return found.state if (found := resolution.resolve(store, task_id)) else None
+    found = resolution.resolve(store, task_id)
+    return found.state if found and not isinstance(found.outcome, Accepted) else None
 
 
 def _entries(repository: Repository, directory: str) -> dict[Path, str]:

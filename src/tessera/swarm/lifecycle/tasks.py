@@ -13,16 +13,17 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.core.limits import TITLE_CHARS_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.queue.removed_tasks import REMOVED
 from tessera.reviews.verdicts import review_in
 from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle.work import RETURNED, Returned, split_brief, stored_output
-from tessera.transcripts.related_tasks import derived_id
-from tessera.user_tasks import names
+from tessera.user_tasks import chains, names
+from tessera.user_tasks.chains import Chain, Status
+from tessera.user_tasks.names import derived_id
+from tessera.user_tasks.related_tasks import Lookups
 from tessera.worker import Context
 
 KIND: Final = names.LANDING_KIND
@@ -94,21 +95,15 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
     )
 
 
-def sent_back_as(store: Tessera, task: TaskView) -> TaskView | None:
-    """Return the follow-up task that was enqueued to fix `task`'s branch, or None if there is none.
+def chain_of(store: Tessera, task_id: str) -> Chain[TaskView] | None:
+    """Follow an agent's task to its newest round. Return None if it was removed or cannot be read."""
+    return chains.follow(_records(store), task_id)
 
-    A branch can need several rounds of fixes, each with its own task. Rounds that the retention policy has
-    deleted are skipped.
-    """
-    returned = split_brief(task.brief)[1]
-    times = returned.times if returned else 0
-    while True:
-        times += 1
-        try:
-            return store.task(derived_id(f"again{times}", attempts_of(task)[0]))
-        except NotFound as error:
-            if REMOVED not in error.detail:
-                return None
+
+def _records(store: Tessera) -> Lookups:
+    return Lookups(
+        lambda name, follow: store.task(name, follow=follow), lambda name: stored_output(store, name)
+    )
 
 
 def landing_id(task_id: str) -> str:
@@ -134,19 +129,11 @@ def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
     These are the user's original task, each task created to fix its branch, and any retries of those tasks.
     Tasks that are no longer stored are skipped.
     """
-    found = {}
-    for task_id in attempts_of(task):
-        with suppress(NotFound):
-            member = task if task_id == task.task_id else store.task(task_id, follow=True)
-            found[member.task_id] = member
-            while member.requeued_from is not None:
-                member = store.task(member.requeued_from)
-                found[member.task_id] = member
-    return list(found.values())
+    return [member for lineage in map(_records(store).lineage, attempts_of(task)) for member in lineage]
 
 
 def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
-    """Return the dependencies and subtasks of `task` that had their merge cancelled.
+    """Return the dependencies and subtasks of `task` that had their merge cancelled or rejected.
 
     Indirect dependencies and subtasks are included.
     """
@@ -155,34 +142,14 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
         dependent = todo.pop()
         for task_id in sorted({*dependent.depends_on, *dependent.children} - seen):
             seen.add(task_id)
-            with suppress(Forbidden, NotFound, ScopeDenied):  # for example, the task has no landing
-                prerequisite = store.task(task_id, follow=True)
-                state = _landing_state(store, prerequisite)
-                if state == "cancelled":
-                    cancelled.append(prerequisite)
-                if state != "landed":
-                    todo.append(prerequisite)
+            if (chain := chain_of(store, task_id)) and chain.landings and chain.status is not Status.LANDED:
+                todo += chain.tasks
+                if chain.status is Status.CANCELLED or (
+                    isinstance(chain.outcome, outcomes.Refused)
+                    and review_in(store.handover(chain.last.task_id).checkpoint)
+                ):
+                    cancelled += chain.tasks
     return cancelled
-
-
-def _landing_state(store: Tessera, task: TaskView) -> str:
-    """Return the merge status of `task`'s branch.
-
-    Returns:
-        - "landed" if the branch was merged.
-        - "cancelled" if a reviewer rejected it.
-        - Otherwise the state, such as "ready" or "dead", of the task that is to merge or fix it.
-    """
-    landing = store.task(landing_id(task.task_id), follow=True)
-    if landing.state != "done":
-        return landing.state
-    outcome = outcomes.parse(stored_output(store, landing.task_id))
-    if isinstance(outcome, outcomes.Refused) and review_in(store.handover(landing.task_id).checkpoint):
-        return "cancelled"  # a reviewer has rejected it
-    if not isinstance(outcome, outcomes.SentBack):
-        return "landed" if isinstance(outcome, outcomes.Landed) else landing.state
-    again = store.task(outcome.sent_back_as, follow=True)
-    return _landing_state(store, again) if again.state == "done" else again.state
 
 
 def is_held(context: Context) -> bool:

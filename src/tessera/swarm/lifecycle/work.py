@@ -14,8 +14,8 @@ from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
 from tessera.queue.models import Outcome
 from tessera.swarm.git.command import Git
-from tessera.swarm.lifecycle.record import Record
 from tessera.user_tasks.names import short_title
+from tessera.user_tasks.stored import Record
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 # Limits that keep an output below the store's 1 MiB. Those in bytes apply to the text as JSON.

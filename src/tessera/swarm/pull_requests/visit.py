@@ -27,9 +27,9 @@ from tessera.swarm.lifecycle import pull_request_state as state
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, Postponed
 from tessera.swarm.lifecycle.pull_request_state import Awaited, State
-from tessera.swarm.lifecycle.record import BRANCH_PREFIX, Record
 from tessera.swarm.pull_requests import activity
 from tessera.swarm.pull_requests.branch import Branches
+from tessera.user_tasks.stored import BRANCH_PREFIX, Record
 
 NAME_CHARS_MAX: Final = 60
 # If a watcher wakes the landing, its own delay is only a fallback. It equals the time for which it was idle.

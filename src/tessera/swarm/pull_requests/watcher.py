@@ -19,17 +19,16 @@ from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
 from tessera.queue.models import TaskView
 from tessera.swarm import blockers
-from tessera.swarm.dependencies.blocked import tasks_in
 from tessera.swarm.forges.model import Forge, ForgeNotFound, PullRequest
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import pull_request_state as state
 from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle.listing import find_all, tasks_in
 from tessera.swarm.lifecycle.pull_request_state import Awaited, State
-from tessera.swarm.lifecycle.record import BRANCH_PREFIX
-from tessera.swarm.lifecycle.task_status import find_all
 from tessera.swarm.pull_requests import activity, texts
 from tessera.swarm.spec import WorkerSpec
+from tessera.user_tasks.stored import BRANCH_PREFIX
 
 
 @dataclass

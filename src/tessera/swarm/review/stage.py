@@ -25,10 +25,10 @@ from tessera.reviews.display import one_line
 from tessera.reviews.verdicts import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict, review_in
 from tessera.swarm import blockers
 from tessera.swarm.git import provenance
-from tessera.swarm.landing import checkpoint
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.included import WITHDRAWN
 from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle import checkpoint
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.work import Cause, fitted
 from tessera.swarm.read_only.agent import AgentError
@@ -38,7 +38,6 @@ from tessera.swarm.review.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewe
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.user_tasks.names import AWAITS_REVIEWER
 from tessera.worker import Context
 
 FAILURES_MAX: Final = 3  # of the reviewer agent on one commit; then a person decides
@@ -129,7 +128,8 @@ class ReviewStage:
 
     @contextmanager
     def _slot(self, context: Context) -> Iterator[None]:
-        context.progress(AWAITS_REVIEWER)
+        context.progress("waiting for a reviewer")
+        checkpoint.save(context, "awaits_reviewer", True)
         while not self._slots.acquire(timeout=POLL_SECONDS):
             context.check()
         try:

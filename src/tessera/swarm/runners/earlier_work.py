@@ -61,7 +61,7 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
         dependency = resolution.resolve(store, task.task_id)
         if dependency and dependency.state is resolution.State.FAILED and repository.uses_pull_requests:
             continue
-        landed = resolution.landing_of(store, dependency) if dependency else None
+        landed = dependency.landed if dependency else None
         if landed and git.is_ancestor(landed.landed, base):
             continue
         if landed and _was_dropped(repository, work, landed):

@@ -13,11 +13,11 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.swarm import blockers
-from tessera.swarm.dependencies.blocked import Monitor, tasks_in
+from tessera.swarm.dependencies.blocked import Monitor
 from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.task_status import find_all
+from tessera.swarm.lifecycle.listing import find_all, tasks_in
 
 BLOCKED_SECONDS: Final = 20  # in which the user can fix a problem before `--drain` gives up
 BLOCKED_POLL_SECONDS: Final = 2

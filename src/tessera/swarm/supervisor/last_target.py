@@ -17,11 +17,10 @@ from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
 from tessera.library import Tessera
 from tessera.swarm.config import FILE
-from tessera.swarm.dependencies.blocked import tasks_in
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.supervisor.progress import read_title
+from tessera.swarm.lifecycle.listing import read_title, tasks_in
 
 _RECORD: Final = "targets.json"  # in the state directory
 

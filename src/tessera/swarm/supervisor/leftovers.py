@@ -17,13 +17,13 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.states import JOB_ENDED
 from tessera.core.temporary_directories import sweep
 from tessera.library import Tessera
+from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE, name_of
-from tessera.swarm.lifecycle.task_status import Status, UserTask
 from tessera.swarm.processes import strays
 from tessera.swarm.runners.handler import SCRATCH_PREFIX
 from tessera.swarm.runners.live import listing

@@ -15,13 +15,13 @@ from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease, Question
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.listing import TITLE_CHARS, read_title
 from tessera.swarm.lifecycle.work import title_of
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, ANSWER_SCHEMA, REFUSE
 from tessera.swarm.spec import WorkerSpec
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler
 
-TITLE_CHARS: Final = 100
 REASON_CHARS: Final = 300
 
 
@@ -135,20 +135,6 @@ def _is_permission(asked: Question) -> bool:
     """Return True if `asked` is an agent's request for permission or for more budget."""
     schemas = (ANSWER_SCHEMA, {"enum": [ALLOW, ALWAYS, REFUSE]})
     return asked.question.startswith("May the agent ") and asked.answer_schema in schemas
-
-
-def read_title(store: Tessera, task_id: str) -> str:
-    """Return a task's short title, or its id if it has none.
-
-    For a merge task, return the title of the task whose branch it merges.
-    """
-    with suppress(TesseraError):
-        for task in store.find_tasks(id_prefix=task_id, limit=1).tasks:
-            title = task.title.removeprefix(
-                landing_tasks.TITLE_PREFIX if task.kind == landing_tasks.KIND else ""
-            )
-            return shortened(title_of(title, store.task(task_id).brief) or task_id, TITLE_CHARS)
-    return task_id
 
 
 def abridged(error: str) -> str:

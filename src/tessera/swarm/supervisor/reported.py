@@ -13,11 +13,11 @@ from typing import Final
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
+from tessera.swarm.dependencies import task_status
+from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.issues.tasks import ENDED, id_of, latest_id
-from tessera.swarm.lifecycle import task_status
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.pull_request_state import link_of
-from tessera.swarm.lifecycle.task_status import Status, UserTask
 
 _ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
 _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
@@ -56,12 +56,8 @@ def _is_withdrawn(store: Tessera, task: UserTask) -> bool:
     That means the issue was closed, or lost the label that assigns it to the swarm. Return False if the task
     has been retried since.
     """
-    last = task.last
-    is_cancelled_landing = last.state == "cancelled" and last.kind == landing_tasks.KIND
-    if is_cancelled_landing and store.task(last.task_id).cancel_reason == ENDED:
-        return True  # this also covers subtasks, which get no note
     return _issue_and_generation(task) is not None and any(
-        note.text == ENDED and note.created_at >= last.created_at
+        note.text == ENDED and note.created_at >= task.last.created_at
         for note in store.notes(latest_id(task), limit=PAGE_MAX).notes
     )
 

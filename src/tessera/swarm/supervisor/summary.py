@@ -10,10 +10,11 @@ from tessera.library import Tessera
 from tessera.reviews import questions as review_questions
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.lifecycle.task_status import Status, UserTask
+from tessera.swarm.dependencies.task_status import Status, UserTask
+from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.runners.task_costs import Used, spent_on
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
-from tessera.swarm.supervisor.progress import abridged, read_title
+from tessera.swarm.supervisor.progress import abridged
 
 _OPEN_QUESTIONS: Final = ("questions", "list", "--open")
 _PROBLEMS_MAX: Final = 3  # blocked tasks usually share one cause

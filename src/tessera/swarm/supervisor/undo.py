@@ -7,12 +7,12 @@ from pathlib import Path
 
 from tessera.swarm.attestation import archive
 from tessera.swarm.config import FILE, Workspace
+from tessera.swarm.dependencies.task_status import UserTask
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.remote import FETCHED_REFS, WORK_REFS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
-from tessera.swarm.lifecycle.task_status import UserTask
 from tessera.swarm.supervisor import default_store, leftovers
 from tessera.swarm.workspace.workspaces import Workspaces
 

@@ -17,12 +17,12 @@ from tessera.library import Tessera
 from tessera.swarm import gates, poller
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE, Swarm
+from tessera.swarm.dependencies.task_status import Status
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
 from tessera.swarm.lifecycle import other_clones, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.task_status import Status
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.sandbox import choice
 from tessera.swarm.supervisor import last_target, leftovers, parts, reported, summary, web_ui_key

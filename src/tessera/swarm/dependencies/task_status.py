@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
-from tessera.core.canonical_json import json_text
-from tessera.core.limits import PAGE_MAX
-from tessera.core.paging import all_pages
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.listing import find_all, tasks_in
+from tessera.swarm.lifecycle.work import stored_output
 from tessera.triage.models import FoundTask
 from tessera.user_tasks import stored
-from tessera.user_tasks.chains import Snapshot
+from tessera.user_tasks.chains import Chain, Snapshot
 from tessera.user_tasks.chains import Status as Status
 from tessera.user_tasks.names import REPLACED
 
@@ -41,7 +39,7 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     Retries and merge tasks are folded into the entry of the original task.
     """
     queues = (queue, landings := landing_tasks.queue_for(queue))
-    chains = _snapshot(store, queue, landings).chains([queue])
+    chains = _chains(store, queue, landings)
     problems = {
         asked.task_id: asked.question for name in queues for asked in blockers.open_questions(store, name)
     }
@@ -62,29 +60,20 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     return found
 
 
-def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
-    """Yield all tasks of a queue that match the filters of `find_tasks`, oldest first."""
-    for page in all_pages(store.find_tasks, queue=queue, sort="oldest", limit=PAGE_MAX, **filters):
-        yield from page.tasks
-
-
-def _snapshot(store: Tessera, queue: str, landings: str) -> Snapshot[FoundTask]:
-    """Load all tasks of `queue`, and all merge tasks of the queue `landings`.
-
-    A merge task can finish without merging, for example by returning the branch for changes. The snapshot
-    includes those outcomes too.
-    """
-    queues = (queue, landings)
-    members = {task.task_id: task for name in queues for task in find_all(store, name)}
+def _chains(store: Tessera, queue: str, landings: str) -> list[Chain[FoundTask]]:
+    members = [*find_all(store, queue), *find_all(store, landings)]
     unresolved = {
-        task.task_id for name in queues for task in find_all(store, name, state="dead", unresolved=True)
+        task.task_id
+        for name in (queue, landings)
+        for task in find_all(store, name, state="dead", unresolved=True)
     }
     replaced = {
-        task.task_id for task in blocked.tasks_in(store, queue, "cancelled") if task.cancel_reason == REPLACED
+        task.task_id for task in tasks_in(store, queue, "cancelled") if task.cancel_reason == REPLACED
     }
     outcomes = {
-        landing.task_id: outcome
+        landing.task_id: stored.outcome_in(stored_output(store, landing.task_id))
         for landing in find_all(store, landings, state="done", text=_NOT_LANDED)
-        if (outcome := stored.decode(json_text(store.results(landing.task_id)[-1].output), stored.Outcome))
     }
-    return Snapshot(members, outcomes, unresolved, replaced)
+    return Snapshot([(task, task.requeued_as) for task in members], outcomes, unresolved).chains(
+        [queue], replaced
+    )

@@ -10,8 +10,9 @@ from tessera.core.runtime import Runtime
 from tessera.queue import queries, tasks
 from tessera.queue.models import AskTask, TaskRef, TaskView
 from tessera.storage.port import Transaction
-from tessera.transcripts import operations, related_tasks
+from tessera.transcripts import operations
 from tessera.transcripts.models import ReadTranscript, TranscriptEntry
+from tessera.user_tasks import related_tasks
 
 SHOWN_BYTES_MAX: Final = 200_000  # for all tasks together, since an open page is sent every few seconds
 _ENTRY_BYTES: Final = 200  # counted for each entry's markup

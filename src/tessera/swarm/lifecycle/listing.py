@@ -1,0 +1,45 @@
+"""List a swarm's stored tasks, and read their titles."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final
+
+from tessera.core.errors import TesseraError
+from tessera.core.limits import PAGE_MAX
+from tessera.core.paging import all_pages
+from tessera.core.safe_text import shortened
+from tessera.library import Tessera
+from tessera.queue.models import TaskView
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.work import title_of
+from tessera.triage.models import FoundTask
+
+TITLE_CHARS: Final = 100
+
+
+def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
+    """Yield all tasks in `queue` that have the given `state`, oldest first."""
+    for page in all_pages(store.tasks, queue, state, limit=PAGE_MAX):
+        yield from page.tasks
+
+
+def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
+    """Yield all tasks of a queue that match the filters of `find_tasks`, oldest first."""
+    for page in all_pages(store.find_tasks, queue=queue, sort="oldest", limit=PAGE_MAX, **filters):
+        yield from page.tasks
+
+
+def read_title(store: Tessera, task_id: str) -> str:
+    """Return a task's short title, or its id if it has none.
+
+    For a merge task, return the title of the task whose branch it merges.
+    """
+    with suppress(TesseraError):
+        for task in store.find_tasks(id_prefix=task_id, limit=1).tasks:
+            title = task.title.removeprefix(
+                landing_tasks.TITLE_PREFIX if task.kind == landing_tasks.KIND else ""
+            )
+            return shortened(title_of(title, store.task(task_id).brief) or task_id, TITLE_CHARS)
+    return task_id
