@@ -2,14 +2,18 @@
 
 As with real programs, a session is stored in a file and outlives the process. Only the standard library is
 imported, so that it starts quickly.
+
+After its last step it reports `done` or `no_change`, unless a step of the turn has reported or stopped.
 """
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import os
 import select
+import socket
 import subprocess
 import sys
 import time
@@ -22,6 +26,8 @@ OPTIONS = [
     {"optionId": "no", "name": "No", "kind": "reject_once"},
 ]
 _ids = itertools.count(1)
+_tools: list[str] = []  # the path of the task's tool socket
+_left: list[subprocess.Popen[bytes]] = []
 TURN_USD = 0.25
 MODELS = os.environ.get("SCRIPTED_MODELS", "scripted small large").split()  # the first is the default
 
@@ -66,6 +72,17 @@ def may_run(session: str, command: str) -> str:
     sys.exit("the client did not respond")
 
 
+def call(tool: str, **arguments: Any) -> None:
+    """Call one of the task's tools, if the session has any."""
+    params = {"name": tool, "arguments": arguments}
+    for path in map(Path, _tools):
+        with socket.socket(socket.AF_UNIX) as connection, contextlib.chdir(path.parent):
+            connection.connect(path.name)
+            request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
+            connection.sendall(f"{json.dumps(request)}\n".encode())
+            connection.makefile().readline()
+
+
 def save(file: Path, steps: list[str]) -> None:
     """Store the remaining steps atomically."""
     new = file.with_suffix(".new")
@@ -80,12 +97,19 @@ def config_options(model: str) -> dict[str, Any]:
     return {"configOptions": [{**option, "currentValue": model}] if MODELS else []}
 
 
+def has_changes() -> bool:
+    """Return True if the worktree has uncommitted changes, or commits that `main` lacks."""
+    command = "git status --porcelain 2>&1; git rev-list main..HEAD 2>&1"
+    return bool(subprocess.run(command, shell=True, capture_output=True, check=False).stdout)
+
+
 def turn(session: str, prompt: str, model: str) -> str:
     """Perform the remaining steps, and return the stop reason."""
     file = SESSIONS / session
     steps = [line[2:] for line in prompt.splitlines() if line.startswith("> ")]
     steps = steps or os.environ.get("SCRIPTED_STEPS", "").splitlines()
     steps = steps or (json.loads(file.read_text()) if file.exists() else [])
+    has_reported = False
     while steps:
         word, _, rest = steps[0].partition(" ")
         save(file, steps if word == "write" else steps[1:])  # after a kill, a file is written again
@@ -110,7 +134,15 @@ def turn(session: str, prompt: str, model: str) -> str:
             if answer == "yes":
                 subprocess.run(rest, shell=True, check=True)
         elif word == "leave":  # leave a process running outside the process group
-            subprocess.Popen(["sleep", rest], start_new_session=True)
+            _left.append(subprocess.Popen(["sleep", rest], start_new_session=True))
+        elif word == "sh":  # run a command without asking
+            subprocess.run(rest, shell=True, check=True, stdout=sys.stderr)
+        elif word == "report":  # `report OUTCOME MESSAGE`
+            outcome, _, text = rest.partition(" ")
+            call("report", outcome=outcome, message=text)
+            has_reported = True
+        elif word == "ask":
+            call("ask", question=rest)
         elif word == "crash" and rest in ("always", os.environ["TESSERA_ATTEMPT"]):
             sys.exit("scripted: out of memory")
         elif word == "hang":
@@ -143,8 +175,14 @@ def turn(session: str, prompt: str, model: str) -> str:
             update(session, "agent_message_chunk", content={"type": "text", "text": rest})
             return "end_turn"
         elif word == "stop":  # end the turn with this message; the next turn continues
-            say(session, rest)
+            say(session, rest.replace("\\n", "\n"))
             return "end_turn"
+    for process in _left:
+        process.kill()
+        process.wait()
+    save(file, [])
+    if not has_reported:
+        call("report", outcome="done" if has_changes() else "no_change", message="")
     return "end_turn"
 
 
@@ -153,6 +191,7 @@ def main() -> None:
     for line in sys.stdin:
         message = json.loads(line)
         method, params, number = message.get("method"), message.get("params", {}), message.get("id")
+        _tools.extend(server["args"][-1] for server in params.get("mcpServers", ()) if not _tools)
         if method == "initialize":
             capabilities = {"loadSession": True, "sessionCapabilities": {"resume": {}}}
             version = int(os.environ.get("SCRIPTED_PROTOCOL", "1"))

@@ -117,7 +117,16 @@ def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tm
 
     with ToolSocket(scratch) as tools, start(tools.command, {}) as relay:
         agent, commands = McpClient(relay), tessera.open(f"task://{tools.path}")
-        assert set(agent.tools()) == {"ask", "heartbeat", "note", "overview", "park", "read", "split"}
+        assert set(agent.tools()) == {
+            "ask",
+            "heartbeat",
+            "note",
+            "overview",
+            "park",
+            "read",
+            "report",
+            "split",
+        }
         worker = Worker("fixes", store, name="w")
         worker.handles()(work)
         worker.run(once=True)

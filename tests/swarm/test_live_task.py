@@ -7,6 +7,9 @@ from types import SimpleNamespace
 from typing import Any
 
 from tessera.queue.models import Lease
+from tessera.swarm.git.worktrees import TaskBranch
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.ending import Ending
 from tessera.swarm.runners.live.activity import Activity
 from tessera.swarm.runners.live.task import STABLE_POLLS, LiveTask
 from tessera.worker import Context, Worker
@@ -43,17 +46,21 @@ class Session:
 
 def test_an_answer_is_delivered_after_a_failed_wake(project: Project, tmp_path: Path) -> None:
     """The question is not asked again, and the session gets the answer once it accepts a wake."""
-    session: Any = Session(tmp_path, "Which port?", "It listens.\nDONE")
+    session: Any = Session(tmp_path, "NEED INPUT: Which port?", "It listens.\nDONE")
     settings: Any = SimpleNamespace(say=lambda _: None)
 
     async def watch(task: LiveTask) -> str | None:
         for _ in range(2 * STABLE_POLLS):
-            if message := await task.poll():
-                return message
+            if report := await task.poll():
+                return report.message
         return None
 
     async def work(lease: Lease, context: Context) -> str | None:
-        task = LiveTask(session, context, settings)
+        worktree: Any = SimpleNamespace(path=tmp_path, digest_of_changes=lambda _: "digest")
+        saved = Checkpoint("claude", "", TaskBranch(path="", branch="", base=""), 0, 0)
+        ending = Ending(context, saved, worktree)
+        ending.begin()
+        task = LiveTask(session, context, settings, ending, saved)
         await task.begin("Start the server.")
         await watch(task)
         (question,) = project.store.questions(open=True).questions

@@ -38,10 +38,7 @@ class Agent:
         self._pause_seconds = pause_seconds
 
     def work(self, prompt: str) -> None:
-        """Make the edits that the demo's `script.toml` lists for the task described in `prompt`.
-
-        The agent's last message becomes the commit message.
-        """
+        """Make the edits that the demo's `script.toml` lists for the task described in `prompt`."""
         task = next((task for task in SCRIPT["tasks"] if f"# Your task: {task['title']}\n" in prompt), None)
         if task is None:
             self._say("This task is not in the script.\nFAILED: a scripted agent cannot do new tasks")
@@ -67,7 +64,13 @@ class Agent:
             for name, text in task.get("append", {}).items():
                 files[name] = _read(name).removesuffix(text) + text
             summary = Template(task["summary"]).substitute(values)
-        self._say(summary if self._change(files) else f"{summary}\nFAILED: the tests do not pass")
+        outcome = "done" if self._change(files) else "gave_up"
+        self._call(
+            "report",
+            outcome=outcome,
+            message=f"{LABEL} {summary if outcome == 'done' else 'The tests fail.'}",
+        )
+        self._say(summary)
 
     def _change(self, files: dict[str, str]) -> bool:
         """Write files and run the tests. Return True if they pass."""
@@ -92,11 +95,14 @@ class Agent:
         self._say("The task leaves a choice open. I will check the README first.")
         self._report_call("Read README.md", "read", locations=[{"path": str(Path("README.md").absolute())}])
         self._say("The README does not decide it, so I will ask.")
-        call = {"name": "park", "arguments": {"reason": question, "input_schema": {"enum": answers}}}
+        self._call("park", reason=question, input_schema={"enum": answers})
+
+    def _call(self, tool: str, **arguments: Any) -> None:
+        call = {"name": tool, "arguments": arguments}
         request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call}
         response = _run(*self._tools, stdin=f"{json.dumps(request)}\n").stdout
         if json.loads(response).get("result", {"isError": True}).get("isError"):
-            self._say(f"{response}FAILED: could not ask the question")
+            self._say(f"{response}FAILED: could not call `{tool}`")
 
     def _say(self, text: str) -> None:
         content = {"type": "text", "text": f"{LABEL} {text}"}

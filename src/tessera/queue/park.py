@@ -65,6 +65,6 @@ def _open_question(tx: Transaction, caller: Caller, task: TaskRow, text: str, sc
     newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)
     for row in handover.question_rows(tx, [number.value for number in newest]):
         is_same = (row.text, row.key_id, row.park, row.answered_at) == (text, caller.key_id, None, None)
-        if is_same and schema_text.are_equal(row.answer_schema or "null", schema):
+        if is_same and schema_text.are_equal(row.answer_schema or "{}", schema):
             return row.question_id
     return None

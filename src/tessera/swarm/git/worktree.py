@@ -223,6 +223,13 @@ class Worktree:
         changed = set(self._modified()) - set(self._untouched())
         return bool(changed or self._untracked() or self.staged_files())
 
+    def digest_of_changes(self, base: str) -> str:
+        """Return a digest of the files changed since `base`, committed or not. It is empty if none are."""
+        staged = self.git.fields("diff-index", "--cached", "--name-only", "--no-renames", "-z", base, "--")
+        names = sorted({*staged, *self._untracked(), *set(self._modified()).difference(self._untouched())})
+        files = b"".join(os.fsencode(name) + _fingerprint(self.path, name) for name in names)
+        return hashlib.sha256(files).hexdigest() if names else ""
+
     def stage(self, *, new_files: bool = True) -> None:
         """Stage the agent's changes.
 

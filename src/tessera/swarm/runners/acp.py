@@ -1,11 +1,12 @@
 """The handler behind `tessera work --agent`, which runs tasks over the Agent Client Protocol (ACP).
 
-Each time a task is claimed, the handler prompts the agent and waits for it to finish responding.
+Each time a task is claimed, the handler prompts the agent until it reports an outcome or needs a person.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -26,9 +27,9 @@ from tessera.swarm.runners.asking_permission import Asker
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice, choices_of
 from tessera.swarm.runners.conversation import Conversation, Turn, TurnFailed
+from tessera.swarm.runners.ending import Ending
 from tessera.swarm.runners.handler import (
     SCRATCH_PREFIX,
-    ProgramError,
     Settings,
     TaskHandler,
     progress_line,
@@ -36,11 +37,13 @@ from tessera.swarm.runners.handler import (
 from tessera.swarm.runners.opencode_usage import with_usage_plugin
 from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.runners.programs import Program, program_for
+from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import ModelJob, TaskBudget, Used
 from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.turn_usage import TurnUsage
+from tessera.swarm.runners.usage_limits import ProgramError
 from tessera.swarm.sandbox.policy import Access
-from tessera.worker import Context, Failed, Unfit
+from tessera.worker import Context, Failed, Park, Unfit
 from tessera.worker.command_handler import lease_environment
 
 RESERVED_SECONDS: Final = 60.0  # at the end of a lease, for stopping the agent and releasing the task
@@ -99,7 +102,7 @@ class AcpHandler(TaskHandler):
         prompt: str,
         used: Used,
         approvals: Approvals,
-    ) -> str | Request | None:
+    ) -> Report | Park | Request | None:
         agent, job, turn = self._agent(saved), ModelJob(context), None
         usage = TurnUsage(
             agent.program, lambda run: agent.budget.question(approvals.spending, used.plus(run))
@@ -114,11 +117,34 @@ class AcpHandler(TaskHandler):
             agent.answer_wait_seconds,
             partial(self._announce, context),
         )
+        ending = Ending(context, saved, worktree)
+        step: Report | Park | Request | None = None
+
+        async def converse(prompt: str) -> Turn:
+            """Prompt the agent until `step` is decided or a turn is cut short. Return the last turn."""
+            nonlocal step
+            await asyncio.to_thread(ending.begin)
+            while step is None:
+                turn = await conversation.ask(prompt)
+                if (
+                    turn.stop_reason != "end_turn"
+                    or turn.over_budget
+                    or asker.pending
+                    or usage.has_stopped_at_limit
+                ):
+                    break
+                following = await asyncio.to_thread(ending.after_turn, turn.answer)
+                if isinstance(following, str):
+                    prompt, step = following, agent.budget.question(approvals.spending, used.plus(usage.run))
+                else:
+                    step = following
+            return turn
+
         try:
             with (
                 TemporaryDirectory(SCRATCH_PREFIX) as scratch,
                 ToolSocket(scratch) as tools,
-                tools.serving(context),
+                tools.serving(context, ending.receive),
             ):
                 launcher = self._workspaces.launcher(worktree)
                 env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
@@ -141,7 +167,7 @@ class AcpHandler(TaskHandler):
                         prompt = f"{self._first_prompt(context, saved, situation)}\n\n{prompt}"
                     saved.session, saved.model = conversation.session_id, conversation.model
                     await asyncio.to_thread(saved.save, context)
-                    turn = await _run_turn(conversation, context, prompt, job)
+                    turn = await _run_turn(conversation, context, converse(prompt), job)
                     saved.model = conversation.model  # some programs resolve an alias only during the turn
                 finally:
                     if conversation.has_worked:
@@ -167,7 +193,7 @@ class AcpHandler(TaskHandler):
             raise ProgramError(usage.limit.message, usage.limit)
         if turn.stop_reason != "end_turn":
             raise Failed(f"the agent stopped ({turn.stop_reason}): {turn.answer}")
-        return turn.answer
+        return step
 
     async def _open(
         self,
@@ -192,12 +218,14 @@ class AcpHandler(TaskHandler):
         return is_resumed
 
 
-async def _run_turn(conversation: Conversation, context: Context, prompt: str, job: ModelJob) -> Turn | None:
-    """Send `prompt` to the agent and wait until its turn ends.
+async def _run_turn(
+    conversation: Conversation, context: Context, turns: Awaitable[Turn], job: ModelJob
+) -> Turn | None:
+    """Wait for the agent's `turns`, record their usage, and return the last one.
 
     Return None if the worker must stop first, or if the lease is about to expire.
     """
-    turn = asyncio.ensure_future(conversation.ask(prompt))
+    turn = asyncio.ensure_future(turns)
     interrupted = asyncio.ensure_future(context.told())
     recording = asyncio.ensure_future(_keep_recording(conversation, job))
     try:

@@ -112,12 +112,15 @@ class Attempts:
                 commit for commit in merged.includes if not interrupted or commit != interrupted.commit
             ],
             rejected=rejected.commit if rejected else None,
+            given_up=previous.given_up if previous else [],
             continues=author.session if author and worktree.path == at else "",
         )
         saved.use(choice)
         situation, returned = merged.situation, split_brief(lease.brief)[1]
         if interrupted is not None:
             has_all_work = previous and previous.children == saved.children and not situation
+            if previous and has_all_work:
+                saved.report = previous.report
             if previous and previous.answer is not None and has_all_work and worktree.head() != base:
                 saved.answer, saved.program, saved.model = previous.answer, previous.program, previous.model
             situation.append(task_prompt.unfinished_work(place))

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, Request
+from tessera.swarm.runners.reports import ACCEPT, Outcome, Report
 
 if TYPE_CHECKING:
     from tessera.queue.models import Lease
@@ -22,6 +23,7 @@ class Finished(Struct, frozen=True):
     answer: str
     commit: str
     message: str = ""
+    outcome: Outcome = "no_change"  # or "done"; it matters only if the commit changes nothing
 
 
 class Checkpoint(Struct):
@@ -47,6 +49,11 @@ class Checkpoint(Struct):
     answer: str | None = None  # the agent is done, but a setup problem kept its work from being committed
     rejected: str | None = None  # the commit that a hook or the file size limit rejected
     continues: str = ""  # the session of the task's previous round, until it has received the feedback
+    outcome: Outcome = "no_change"  # goes with `answer`
+    report: Report | None = None  # from a turn that has not ended; valid while the files are unchanged
+    undecided: Report | None = None  # the result, if a person accepts work that has no valid report
+    given_up: list[str] = []  # digests of the changes that the task's attempts gave up on
+    seen: list[str] = []  # the agent's questions whose answers it has been sent
 
     def take_answers(self, lease: Lease) -> list[str]:
         """Return people's new answers to the task's questions, as sentences for the agent's next prompt.
@@ -57,6 +64,9 @@ class Checkpoint(Struct):
         for given in lease.inputs:
             if given.park <= self.parks:
                 continue
+            self.report = None
+            if accepted := self.accepted_by(given.input):
+                self.answer, self.outcome = accepted.message, accepted.outcome
             if self.asked is not None and given.park == self.parks + 1:
                 verb = "allowed" if given.input in (ALLOW, ALWAYS) else "refused"
                 sentences.append(f"A person has {verb} what you asked for: {self.asked.what}")
@@ -64,6 +74,11 @@ class Checkpoint(Struct):
                 sentences.append(f"A person has answered: {msgspec.json.encode(given.input).decode()}")
         self.asked, self.parks = None, lease.parks
         return sentences
+
+    def accepted_by(self, answer: Any) -> Report | None:
+        """Apply a person's answer to work without a valid report. Return its result if they accept it."""
+        undecided, self.undecided = self.undecided, None
+        return undecided if str(answer).strip().lower() == ACCEPT else None
 
     def use(self, choice: Choice) -> None:
         """Record which agent program, model and account this attempt now uses."""

@@ -18,14 +18,16 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners import named_programs, task_prompt
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.handler import SCRATCH_PREFIX, ProgramError, Settings, TaskHandler
+from tessera.swarm.runners.ending import Ending
+from tessera.swarm.runners.handler import SCRATCH_PREFIX, Settings, TaskHandler
 from tessera.swarm.runners.program_access import program_access
+from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import Used
 from tessera.swarm.runners.tools import ToolSocket
-from tessera.swarm.runners.usage_limits import quotes_limit
+from tessera.swarm.runners.usage_limits import ProgramError, quotes_limit
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.transcript import recording
-from tessera.worker import Context, Failed, Release
+from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler
 
@@ -48,7 +50,7 @@ class ShellCommandHandler(TaskHandler):
         prompt: str,
         used: Used,
         approvals: Approvals,
-    ) -> str | None:
+    ) -> Report | Park | None:
         launcher = self._workspaces.launcher(worktree)
         argv, named = self._command_in(worktree)
         recorder = recording.current()
@@ -86,7 +88,7 @@ class ShellCommandHandler(TaskHandler):
         if isinstance(answer, Release):
             return None
         await asyncio.to_thread(blockers.resolve, context)
-        return cast("str", answer)
+        return await asyncio.to_thread(Ending(context, saved, worktree).after_command, cast("str", answer))
 
     def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:
         """Return the agent's command line, and the sandbox access needed to read its program files."""

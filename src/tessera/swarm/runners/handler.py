@@ -31,8 +31,9 @@ from tessera.swarm.runners.approvals import Approvals, budget_relatives
 from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.fallback import Chooser
+from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
-from tessera.swarm.runners.usage_limits import LimitSignal, is_limit, paused_until
+from tessera.swarm.runners.usage_limits import LimitSignal, ProgramError, paused_until
 from tessera.swarm.sandbox.choice import HINT
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
@@ -42,14 +43,6 @@ from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
 PROGRESS_CHARS_MAX: Final = 200
-
-
-class ProgramError(Exception):
-    """The agent program failed. Carries the error message that it reported, such as a usage limit."""
-
-    def __init__(self, message: str, limit: LimitSignal | None = None) -> None:
-        super().__init__(message)
-        self.limit = limit
 
 
 @dataclass(frozen=True)
@@ -130,11 +123,11 @@ class TaskHandler(ABC):
         prompt: str,
         used: Used,
         approvals: Approvals,
-    ) -> str | Request | None:
+    ) -> Report | Park | Request | None:
         """Run the agent on `prompt`. `used` is the task's spending so far.
 
         Returns:
-            The agent's final message if it finished. A `Request` if it needs a person's approval to continue.
+            The agent's report if it finished or gave up. `Park` or a `Request` if it needs a person's answer.
             None if the task should go back to its queue.
 
         Raises:
@@ -214,6 +207,10 @@ class TaskHandler(ABC):
     async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
         if saved.answer is not None:
             return await asyncio.to_thread(self._finish, context, saved, worktree, saved.answer)
+        if report := saved.report:  # the worker was interrupted between the report and the end of the turn
+            if report.changes == await asyncio.to_thread(worktree.digest_of_changes, saved.worktree.base):
+                return await asyncio.to_thread(self._conclude, context, saved, worktree, report)
+            saved.report = None
         # For compatibility, a `swarm.toml` without a sandbox keeps a separate budget for each subtask.
         is_shared = self._workspaces.sandbox is not None and self._budget(saved) != TaskBudget()
         used, approvals = await asyncio.to_thread(_account_of, context, is_shared)
@@ -237,10 +234,7 @@ class TaskHandler(ABC):
             return Release()  # the worker is stopping, or the agent has parked or split the task
         if isinstance(reply, Request):
             return await asyncio.to_thread(self._ask, context, saved, reply)
-        reply = await asyncio.to_thread(recording.current().redact, reply)
-        if is_limit(reply):
-            return await asyncio.to_thread(self._pause_or_fail, context, saved, reply)
-        return await asyncio.to_thread(self._finish, context, saved, worktree, reply)
+        return await asyncio.to_thread(self._conclude, context, saved, worktree, reply)
 
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
         dependencies = list(resolution.results(context.store, context.lease))
@@ -253,10 +247,30 @@ class TaskHandler(ABC):
                 lease, children=list(resolution.subtask_results(context.store, lease))
             )
         return task_prompt.first(
-            lease, context.handover, saved.worktree, self.rules, self._block.prompt, situation
+            lease,
+            context.handover,
+            saved.worktree,
+            self.rules,
+            self._block.prompt,
+            situation,
+            self._settings.spec.landing,
         )
 
     # After the agent has run
+
+    def _conclude(self, context: Context, saved: Checkpoint, worktree: Worktree, reply: Report | Park) -> Any:
+        """Make the task wait for a person, fail the attempt, or commit the agent's work."""
+        if isinstance(reply, Park):
+            saved.save(context)
+            self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {reply.reason}")
+            return reply
+        if not reply.is_success:
+            changes = worktree.digest_of_changes(saved.worktree.base)
+            saved.report, saved.given_up = None, list(filter(None, {*saved.given_up, changes}))
+            saved.save(context)
+            raise Failed(reply.message or "the agent gave up without a reason")
+        saved.outcome = reply.outcome
+        return self._finish(context, saved, worktree, reply.message)
 
     def _ask(self, context: Context, saved: Checkpoint, request: Request) -> Park:
         """Park the task (make it wait for input) until a person allows or refuses `request`."""

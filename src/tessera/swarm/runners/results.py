@@ -20,12 +20,12 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle import sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Work, fitted, output_for, shortened_answer, split_brief, title_of
-from tessera.swarm.runners import commit_check, commit_message, task_prompt
+from tessera.swarm.runners import commit_check, commit_message
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
 from tessera.swarm.runners.finishing import commit_work
 from tessera.swarm.transcript import recording
-from tessera.worker import Context, Failed
+from tessera.worker import Context
 
 CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds
 _IGNORED: Final = "tessera-ignored-at-start"  # in a worktree's git directory
@@ -50,12 +50,10 @@ def finish(
     The commit and the agent's final `answer` are recorded in `saved`, the task's checkpoint. If other
     machines need it, the commit is also pushed.
 
-    Raise `Failed` if the agent gave up or its changes are rejected. Raise `Blocked` for a problem on this
+    Raise `Failed` if the changes are rejected. Raise `Blocked` for a problem on this
     machine, such as a full disk.
     """
-    lease, last_line = context.lease, task_prompt.last_line(answer)
-    if last_line.startswith(task_prompt.FAILED):
-        raise Failed(last_line.removeprefix(task_prompt.FAILED).strip(" *") or answer)
+    lease = context.lease
     title = title_of(context.handover.title, lease.brief) or lease.task_id
     returned = split_brief(lease.brief)[1]
     trailers = [
@@ -64,7 +62,7 @@ def finish(
         ("Model", saved.model),
     ]
     message = commit_message.compose(title, answer, returned.summary if returned else "", trailers)
-    saved.answer = None
+    saved.answer = saved.report = None
     room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
     place, saved.answer = saved.worktree, fitted(answer, room)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
@@ -89,10 +87,10 @@ def finish(
     elif ignored := _new_ignored_files(worktree):
         example = visible(ignored[0])
         say(f"{title}: nothing to land. The worktree has only files that git ignores, such as {example}")
-    saved.finished = Finished(saved.answer, commit, fitted(message, room))
+    saved.finished = Finished(saved.answer, commit, fitted(message, room), saved.outcome)
     saved.answer = None
     saved.save(context)
-    saved.finished = Finished(shortened_answer(answer), commit, message)
+    saved.finished = Finished(shortened_answer(answer), commit, message, saved.outcome)
 
 
 def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
@@ -108,7 +106,7 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     if finished.commit == place.base and not has_pull_request:  # a landing has to conclude a merged one
         if lands and repository.landing.tick and source_in(lease.brief):
             landing_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
-        return {"answer": finished.answer, "branch": None}
+        return {"answer": finished.answer, "branch": None, "outcome": finished.outcome}
     git = repository.clone.git
     includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
     work = Work(

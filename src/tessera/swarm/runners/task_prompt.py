@@ -9,14 +9,14 @@ from typing import Any, Final
 
 from tessera.plans.identity import SOURCE
 from tessera.queue.models import Handover, Lease, Outcome
-from tessera.swarm import blockers
+from tessera.swarm import blockers, gates
+from tessera.swarm.config import Landing
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.work import split_brief, title_of
 from tessera.swarm.permissions.rules import TOOL_SERVER
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
-FAILED: Final = "FAILED:"
 DONE: Final = "DONE"
 _PLACE: Final = """\
 You work alone, in a git worktree of your own: {path}, on the branch {branch}.
@@ -25,27 +25,44 @@ Files that git ignores are discarded. If one belongs to the result, add it with 
 Never add an ignored file that was there when you started, such as `.env`.
 Do not push, switch branches or use `git stash`.
 If git rejects a commit because files belong to another task, undo your changes to those files.
-"""
+Remove your scratch files, such as logs and backups, before you finish.
+{landing}"""
 _TOOLS: Final = """\
 The MCP server `{server}` has tools for this task ({task_id}):
 - `note` leaves a note for others.
-- `ask` asks a person a question while you continue.
+- `ask` asks a person a question while you continue. The task cannot finish before they answer.
 - `park` suspends your work until a person answers.
 - `split` divides this task into smaller tasks.
 """
-_END: Final = """\
+_COMMAND_END: Final = """\
 When the task is done, summarize your change in a few sentences. The summary becomes the commit message.
+Exiting ends the task and stops your background commands, so wait for them first.
+If you need a person's answer, end with a line that starts with `NEED INPUT:` and asks the question.
 If the task cannot be done, end with a line that starts with `FAILED:` and gives the reason."""
-_LIVE_END: Final = """
-A person may talk to you here. The task stays yours until you end a turn with `FAILED:`, or with your summary
-and a last line that is only `DONE`. Any other final message is treated as a question to a person."""
-FOR_COMMANDS: Final = _PLACE + _END
-FOR_AGENTS: Final = _PLACE + _TOOLS + _END
-FOR_LIVE_SESSIONS: Final = FOR_AGENTS + _LIVE_END
+REMINDER: Final = f"""\
+Ending your turn ends the task. First wait for the background commands that you need, and stop the others.
+As your last action, call the `report` tool of `{TOOL_SERVER}` with a message and one of these outcomes:
+- `done`: the work is complete. Summarize it in a few sentences, which become the commit message.
+- `no_change`: no file needs to change. Give the reason, or the findings that the task asks for.
+- `need_input`: you need a person's answer to continue. Ask your question.
+- `gave_up`: you cannot complete the task. Give the reason. Your changes will not be merged.
+If you do not have that tool, end your message with a line that is only `DONE` or `NO CHANGE`,
+or with one that starts with `NEED INPUT:` or `FAILED:`."""
+FOR_COMMANDS: Final = _PLACE + _COMMAND_END
+FOR_AGENTS: Final = _PLACE + _TOOLS + REMINDER
+FOR_LIVE_SESSIONS: Final = (
+    FOR_AGENTS + "\nA person may talk to you here. The task stays yours until you report."
+)
 
 
 def first(
-    lease: Lease, handover: Handover, place: TaskBranch, rules: str, preamble: str, situation: Sequence[str]
+    lease: Lease,
+    handover: Handover,
+    place: TaskBranch,
+    rules: str,
+    preamble: str,
+    situation: Sequence[str],
+    landing: Landing,
 ) -> str:
     """Return the first prompt that an agent receives for a task.
 
@@ -71,7 +88,9 @@ def first(
         parts.append("# Answered questions\n\n" + bullets(answers))
     parts += _outcomes("Results of this task's subtasks", lease.children)
     parts += _outcomes("Results of the tasks that this one depends on", lease.dependencies)
+    check = f"Your work is merged only if this check passes: `{landing.check}`\n" if landing.check else ""
     rules = rules.format(
+        landing=check + (f"{gates.RULES}\n" if landing.gates else ""),
         path=place.path,
         branch=place.branch,
         task_id=lease.task_id,
@@ -82,7 +101,7 @@ def first(
 
 def resumed(news: Sequence[str]) -> str:
     """Return the prompt that resumes a conversation. `news` has paragraphs about what happened meanwhile."""
-    return "\n\n".join([*news, "Continue the task where you stopped."])
+    return "\n\n".join([*news, "Continue the task where you stopped. Then report its outcome."])
 
 
 def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
@@ -96,7 +115,7 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
         f"Your worktree was created again at the same path, on the branch {place.branch}. It has your work"
         " and what has landed since, so read a file again before you edit it."
     )
-    ending = "Make these changes, and end with a summary as before."
+    ending = "Make these changes, and report the outcome as before."
     return "\n\n".join(
         ["Your work needs changes before it can land.", returned.why, worktree, *situation, ending]
     )

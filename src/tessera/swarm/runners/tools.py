@@ -13,7 +13,7 @@ import shutil
 import socket
 import sys
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Self
@@ -22,6 +22,7 @@ from tessera.core.socket_paths import socket_address
 from tessera.core.store_urls import TASK_SCHEME
 from tessera.swarm.processes.launcher import Launcher
 from tessera.swarm.runners import commit_check, tools_relay
+from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.tools_requests import ToolRequests
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import Access
@@ -68,16 +69,17 @@ class ToolSocket:
         self.close()
 
     @contextmanager
-    def serving(self, context: Context) -> Iterator[None]:
+    def serving(self, context: Context, on_report: Callable[[Report], None] | None = None) -> Iterator[None]:
         """Context manager that lets the agent's tools act on the lease in `context`.
 
-        Outside the `with` block, the tools are still listed, but every call is refused.
+        Outside the `with` block, the tools are still listed, but every call is refused. `on_report`
+        receives the calls of the `report` tool.
         """
-        self._requests.context = context
+        self._requests.context, self._requests.on_report = context, on_report
         try:
             yield
         finally:
-            self._requests.context = None
+            self._requests.context = self._requests.on_report = None
 
     def environment(self, launcher: Launcher, store_env: Mapping[str, str]) -> dict[str, str]:
         """Return the environment variables that an agent's `tessera` and `git` commands need.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,14 +13,19 @@ from msgspec import Raw, structs
 
 from tessera.client import task_socket
 from tessera.core.errors import InvalidState, TesseraError, Unavailable
-from tessera.mcp import held_tools, protocol, stdio, tool_server, tool_texts
+from tessera.mcp import held_tools, protocol, stdio, tool_server
 from tessera.mcp.protocol import INTERNAL_ERROR, Fault, Message, Result, Server
-from tessera.swarm.runners import commit_check, tools_relay, tools_scope
+from tessera.swarm.git.command import GitError
+from tessera.swarm.runners import commit_check, reports, tools_relay, tools_scope
 from tessera.worker import Context
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool
 
+_INSTRUCTIONS: Final = (
+    "You are working on one Tessera task. Use these tools to leave notes, ask people questions, split the"
+    " task, or park it until someone answers. Call `report` with its outcome before you end your turn."
+)
 _DESCRIPTIONS: Final = {
     "heartbeat": "Report progress. Returns new notes and answers.",
     "note": "Add a note to your task, for people and for later attempts.",
@@ -36,11 +42,13 @@ class ToolRequests:
 
     Attributes:
         context: The handler context of the agent's current task, or None while it has no task.
+        on_report: Receives the outcome that the agent reports for that task.
     """
 
     def __init__(self) -> None:
         self.context: Context | None = None
-        self._server = Server("tessera", "Tessera", tool_texts.HELD_INSTRUCTIONS, _tool_list)
+        self.on_report: Callable[[reports.Report], None] | None = None
+        self._server = Server("tessera", "Tessera", _INSTRUCTIONS, _tool_list)
 
     async def respond(self, line: bytes) -> bytes | None:
         """Return the response to a message, or None for a notification."""
@@ -61,10 +69,23 @@ class ToolRequests:
 
     async def _call_tool(self, name: str, arguments: dict[str, Any]) -> Result:
         """Call an MCP tool. The result always has text, because Gemini CLI ignores structured content."""
+        if name == reports.TOOL["name"]:
+            return await asyncio.to_thread(self._report, arguments)
         result = await tool_server.call("short", name, arguments, self._execute, held=True)
         if result.text is None:
             return structs.replace(result, text=bytes(result.structured).decode())
         return result
+
+    def _report(self, arguments: dict[str, Any]) -> Result:
+        if (on_report := self.on_report) is None:
+            return Result("You have no task that takes a report now.", is_error=True)
+        try:
+            on_report(msgspec.convert(arguments, reports.Report))
+        except msgspec.ValidationError as error:
+            return Result(f"The report is not valid: {error}. See the tool's schema.", is_error=True)
+        except (TesseraError, GitError, OSError):  # the message may have the store's address
+            return Result("Could not save the report. Try once more, then end your turn.", is_error=True)
+        return Result("Recorded. End your turn now. If you do more work, report again.")
 
     async def _execute(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         from tessera.mcp.short_tools import ShortTool
@@ -123,4 +144,4 @@ def _tool_list() -> Raw:
             schema["properties"].pop(name, None)
         if tool["name"] == "split":
             del schema["properties"]["children"]["items"]["properties"]["kind"]
-    return Raw(msgspec.json.encode(tools))
+    return Raw(msgspec.json.encode([*tools, reports.TOOL]))

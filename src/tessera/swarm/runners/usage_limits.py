@@ -58,6 +58,14 @@ class LimitSignal(NamedTuple):
     message: str = "usage limit reached"  # for a turn that has ended without an error message
 
 
+class ProgramError(Exception):
+    """The agent program failed. Carries the error message that it reported, such as a usage limit."""
+
+    def __init__(self, message: str, limit: LimitSignal | None = None) -> None:
+        super().__init__(message)
+        self.limit = limit
+
+
 def is_limit(answer: str) -> bool:
     """Return True if `answer` is a usage limit error instead of a real reply from the agent."""
     return len(answer) <= MESSAGE_CHARS_MAX and _PROGRAM_ERROR.match(answer) is not None

@@ -9,22 +9,24 @@ import asyncio
 import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import Any, Final
+from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.library import Tessera
-from tessera.queue.models import Lease
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.handler import ProgramError, Settings, TaskHandler
+from tessera.swarm.runners.ending import Ending
+from tessera.swarm.runners.handler import Settings, TaskHandler
 from tessera.swarm.runners.live.session import LiveSession
 from tessera.swarm.runners.live.task import POLL_SECONDS, RESPONSE_SECONDS, SCREEN_LINES, LiveTask
+from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import Used
+from tessera.swarm.runners.usage_limits import ProgramError
 from tessera.worker import Context
 
 EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process expired leases and timers
@@ -125,11 +127,6 @@ class LiveHandler(TaskHandler):
         session.wait_for_user(action)
         return not action
 
-    async def __call__(self, lease: Lease, context: Context) -> Any:
-        """Run the leased task on the interactive agent, and let the agent's MCP tools act on that task."""
-        with self._session.tools.serving(context):
-            return await super().__call__(lease, context)
-
     def _shared_worktree(self) -> Worktree:
         return self._session.worktree
 
@@ -141,8 +138,23 @@ class LiveHandler(TaskHandler):
         prompt: str,
         used: Used,
         approvals: Approvals,
-    ) -> str | Request | None:
-        session, task = self._session, LiveTask(self._session, context, self._settings)
+    ) -> Report | Request | None:
+        ending = Ending(context, saved, worktree)
+        await asyncio.to_thread(ending.begin)
+        with self._session.tools.serving(context, ending.receive):
+            task = LiveTask(self._session, context, self._settings, ending, saved)
+            return await self._watch(task, context, saved, prompt, used, approvals)
+
+    async def _watch(
+        self,
+        task: LiveTask,
+        context: Context,
+        saved: Checkpoint,
+        prompt: str,
+        used: Used,
+        approvals: Approvals,
+    ) -> Report | Request | None:
+        session = self._session
         answer, earlier_commands = None, await asyncio.to_thread(session.commands)
         try:
             if not await task.begin(prompt):

@@ -1,4 +1,4 @@
-"""Run one task on an interactive agent in tmux: send the prompt and wait for the final message."""
+"""Run one task on an interactive agent in tmux: send the prompt and wait for its report."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from typing import Any, Final
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.swarm.lifecycle.tasks import is_held
-from tessera.swarm.runners import task_prompt
-from tessera.swarm.runners.handler import ProgramError, Settings, progress_line
+from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.ending import OPEN_SESSION, Ending
+from tessera.swarm.runners.handler import Settings, progress_line
 from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.session import LiveSession
+from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import ModelJob
-from tessera.swarm.runners.usage_limits import is_limit, limited_until
+from tessera.swarm.runners.usage_limits import ProgramError, limited_until
 from tessera.swarm.transcript import recording
 from tessera.wake.message_text import mentioned
 from tessera.worker import Context
@@ -36,7 +38,10 @@ class LiveTask:
     It sends the prompt, tracks progress, forwards the agent's questions to the user and delivers the answers.
     """
 
-    def __init__(self, session: LiveSession, context: Context, settings: Settings) -> None:
+    def __init__(
+        self, session: LiveSession, context: Context, settings: Settings, ending: Ending, saved: Checkpoint
+    ) -> None:
+        self._ending, self._saved = ending, saved
         self._session = session
         self._context = context
         self._settings = settings
@@ -70,8 +75,8 @@ class LiveTask:
         self._prompt, self._session.on_event = prompt, self._record
         return await self._send(self._prompt)
 
-    async def poll(self) -> str | None:
-        """Check the agent's progress. Return its final message if the task is over, or else None.
+    async def poll(self) -> Report | None:
+        """Check the agent's progress. Return its report if the task is over, or else None.
 
         Raise `ProgramError` if the agent program fails.
         """
@@ -79,6 +84,7 @@ class LiveTask:
         if message is None and self._open_question is not None:
             question = await asyncio.to_thread(self._context.store.question, self._open_question)
             if question.answered_at is not None:
+                message = self._saved.accepted_by(question.answer)
                 self._undelivered_answers.append(f"A person has answered: {json_text(question.answer)}")
                 self._open_question = None
         if message is None and self._undelivered_answers:
@@ -122,6 +128,7 @@ class LiveTask:
         await asyncio.to_thread(session.poll, search=True)
         if session.conversation != self._prompted_conversation and text != self._prompt:
             text = f"{self._prompt}\n\nYour worktree may have unfinished work on this task.\n\n{text}"
+        await asyncio.to_thread(self._ending.forget)
         self._recorder.add("prompt", text)
         if len(text) > WAKE_CHARS_MAX or "\0" in text:
             file = session.scratch / "message.md"
@@ -139,12 +146,14 @@ class LiveTask:
         elif self._has_started and event.kind == "exit":
             self._recorder.add_exit(event.exit_code, event.label, event.text)
         elif self._has_started:
+            if event.kind == "prompt":
+                self._ending.forget()
             with self._recorder.stream(event.kind, event.label) as stream:
                 stream.write(event.text)
                 stream.write(event.end, event.omitted_bytes)
 
-    def _read_activity(self) -> str | None:
-        """Poll the agent once. Return its final message if it has finished the task, or else None.
+    def _read_activity(self) -> Report | None:
+        """Poll the agent once. Return its report if it has finished the task, or else None.
 
         This also records the task's progress and token usage, and checks whether the agent has stalled.
         """
@@ -185,29 +194,32 @@ class LiveTask:
             self._ask(f"it is waiting for an answer in its terminal:\n{terminal.last_lines(SCREEN_LINES)}")
         return None
 
-    def _end_of_turn(self) -> str | None:
-        """Handle the end of the agent's turn. Return its last message if the task is over.
-
-        The task is over if the message ends with a `DONE` or `FAILED:` line, if it reports a usage limit, or
-        if the lease has ended. Any other message is sent to the user as a question, and the result is None.
-        """
+    def _end_of_turn(self) -> Report | None:
+        """Return the agent's report if the task is over. Otherwise prompt it again or ask the user."""
         activity = self._session.activity
         if activity.error:
             raise ProgramError(activity.error)
+        if (self._is_waiting_for_user or self._undelivered_answers) and is_held(self._context):
+            return None
         message = activity.final_message.strip()
-        last_line = task_prompt.last_line(message)
-        if last_line.rstrip(" *`_.") == task_prompt.DONE:
-            return message.rpartition("\n")[0].strip()
-        if last_line.startswith(task_prompt.FAILED) or is_limit(message) or not is_held(self._context):
-            return message
-        self._ask(message or "its turn was interrupted. What should it do?")
+        if not (message or self._ending.report) and is_held(self._context):
+            self._ask("its turn was interrupted. What should it do?")
+        elif isinstance(step := self._ending.after_turn(message), Report):
+            return step
+        elif isinstance(step, str):
+            self._undelivered_answers.append(step)
+        elif asked := self._ending.open_question():
+            self._open_question, self._is_waiting_for_user = asked.question_id, True
+            self._saved.seen.append(asked.question_id)
+        else:
+            self._ask(step.reason)
         return None
 
     def _ask(self, text: str) -> None:
         """Ask the user the question `text`. Do nothing if the task is already waiting for the user."""
         if not self._is_waiting_for_user:
             name, self._is_waiting_for_user = self._session.name, True
-            question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}\n(tessera open {name})"
+            question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}{OPEN_SESSION}{name})"
             self._open_question = self._context.ask(question).question_id
             self._context.progress("waiting for an answer")
             self._settings.say(question)
