@@ -341,7 +341,7 @@ def test_reverted_work_is_not_reported_as_landed(project: Project, swarm: Swarm,
 
     messages = swarm.drain(check="test ! -e broken", strategy=strategy)
 
-    assert "no changes to land: Do a (its commits leave every file as it was)" in messages
+    assert "needs acceptance: Do a" in messages
     assert "landed:" not in messages
 
 

@@ -61,6 +61,7 @@ COMMANDS: Final[Headings] = {
         "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a running agent, or reopen a task's conversation."),
         "review": ("review.commands", "Review agents' branches: approve, reject or request changes."),
+        "accept": ("review.commands", "Accept a coding task that changed nothing."),
         "signing-key": (
             "maintenance.provenance",
             "Print the public key for checking Tessera's signed merges.",

@@ -37,6 +37,7 @@ class Item:
     parent: Item | None = None  # its title and body are context for this item
     is_group: bool = False  # only context and order, such as a phase; otherwise it runs after its parts
     alone: list[str] = field(default_factory=list)
+    is_report: bool = False  # it asks only for an answer, not for changes
     effect_class: str | None = None
     box: int | None = None  # the column of the character inside its `[ ]`, if it has a checkbox
     record: Mapping[str, object] = field(default_factory=dict)  # its row or object in an export

@@ -113,7 +113,7 @@ def _details(task: PlannedTask, status: Status, names: dict[str, str]) -> list[s
         details.append(f"after {', '.join(after[:_NAMED_MAX])}{more}")
     if item.priority:
         details.append(f"priority {task.request['priority']}")
-    details += [f"alone={resource}" for resource in item.alone]
+    details += [f"alone={resource}" for resource in item.alone] + ["report=true"] * item.is_report
     if item.effect_class is not None:
         details.append(f"effect={item.effect_class}")
     return details

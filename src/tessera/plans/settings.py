@@ -1,4 +1,4 @@
-"""Parse the settings at the end of a plan item's title: `alone=`, `effect=`, `after=` and `id=`."""
+"""Parse the settings at the end of a plan item's title, such as `after=T001` and `report=true`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 
 from tessera.plans.model import Item, Remark
 
-_SETTING: Final = re.compile(r"(alone|effect|after|id)=([^`]+)")
+_SETTING: Final = re.compile(r"(alone|effect|after|id|report(?==true$))=([^`]+)")
 # `id=` and `after=` are common in code and URLs, so they count only as words of their own.
 _MISPLACED: Final = re.compile(r"(?:(?<![\w-])(?:alone|effect)|(?<![^\s(`])(?<!\w\()after)=[^\s`\"'{]{1,80}")
 _RESOURCE_SEPARATOR: Final = re.compile(r",(?=\w+:)")
@@ -31,6 +31,8 @@ def take(item: Item) -> list[Remark]:
             item.alone += map(_normalized, _RESOURCE_SEPARATOR.split(value))
         elif name == "after":
             item.after += filter(None, value.split(","))
+        elif name == "report":
+            item.is_report = True
         elif name == "id":
             item.key = item.given_key = value
         else:

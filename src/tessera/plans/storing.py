@@ -18,6 +18,7 @@ from tessera.plans import JOIN_KIND, REPLACED, identity, matching
 from tessera.plans.model import Item, Remark
 from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
 from tessera.queue.models import TaskView
+from tessera.user_tasks.acceptance import REPORT
 
 _UNSTARTED: Final = ("ready", "waiting")
 _FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a swarm's agent saves
@@ -163,6 +164,7 @@ class _Changes:
             self._fingerprint(after) != self._fingerprint(old.depends_on)
             or request.get("effect_class", "read") != old.effect_class
             or (source is not None and list(source.alone) != task.item.alone)
+            or (source is not None and old.brief.get(REPORT, False) != task.item.is_report)
         )
         has_new_text = source is not None and request["brief"]["do"] != old.brief.get("do")
         if not (has_new_rules or has_new_text or request["priority"] != old.priority):

@@ -14,6 +14,7 @@ from tessera.plans import JOIN_KIND, graph, identity, references
 from tessera.plans.model import Item, Plan, Remark
 from tessera.queue.models import TaskSpec
 from tessera.queue.titles import TITLE_CHARS
+from tessera.user_tasks.acceptance import REPORT
 
 JOIN_PREFIX: Final = "join-"
 CONTEXT_CHARS_MAX: Final = 4_000  # of the parents' bodies, which are copied into the brief of each part
@@ -70,6 +71,8 @@ def _request(item: Item, source: identity.Source) -> dict[str, Any]:
         "brief": {"do": instructions(item, source.file), identity.SOURCE: msgspec.to_builtins(source)},
         "priority": max(-PRIORITY_MAX, min(item.priority, PRIORITY_MAX - 1)),
     }
+    if item.is_report:
+        request["brief"][REPORT] = True
     if item.alone:
         request["alone"] = item.alone
     if item.effect_class is not None:

@@ -13,6 +13,7 @@ from tessera.core.safe_text import visible
 from tessera.queue.input_schema import is_absent, template
 from tessera.reviews import questions as review_questions
 from tessera.reviews.verdicts import without_diff
+from tessera.user_tasks import acceptance
 
 
 @view
@@ -50,6 +51,8 @@ def answer_command(question: models.Question) -> str:
     """Return the command that answers a question, with a template for the answer."""
     if task_id := review_questions.task_of(question.answer_schema):
         return review_questions.command_for(task_id)
+    if task_id := acceptance.task_of(question.answer_schema):
+        return acceptance.command_for(task_id)
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
     answer = shlex.quote(template(schema))
     if question.park is not None and not question.timed_out:

@@ -159,3 +159,24 @@ def _decide(
     pending.require_commit(commit)
     lines = tuple(Comment(match[1], int(match[2]), match[3]) for match in comments)
     emit(pending.decide(store, Verdict(decision, message or "", lines)))
+
+
+@click.command()
+@_TASK
+@click.option("--refuse", is_flag=True, help="End the task as failed instead.")
+@options.prints
+@options.takes_store
+def accept(store: Tessera, emit: Any, task_id: str, refuse: bool) -> None:
+    """Accept a coding task that changed nothing.
+
+    Its box in the plan is then ticked, and the tasks that depend on it start. `tessera status` lists such
+    tasks with their agents' final messages. To send one back with a comment, use `tessera redo`.
+
+    \b
+    Example:
+      tessera accept fix-parser
+    """
+    from tessera.cli.review import lookup
+    from tessera.user_tasks.acceptance import ACCEPT, REFUSE
+
+    emit(store.answer(lookup.acceptance_of(store, task_id).question_id, REFUSE if refuse else ACCEPT))

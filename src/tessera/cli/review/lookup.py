@@ -5,6 +5,7 @@ Reviews and their diffs are kept in the store, so no git repository is needed.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -16,6 +17,7 @@ from tessera.reviews import questions
 from tessera.reviews.verdicts import Review, Verdict, review_in
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.user_tasks import acceptance
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -119,15 +121,28 @@ def of_task(store: Tessera, task_id: str) -> Pending:
     `task_id` may be the original task or one of its follow-ups: a merge task, or a task to make requested
     changes.
     """
+    if asked := _question_about(store, task_id, questions.task_of):
+        return of_question(store, asked)
+    raise NotFound(f"{task_id} is not waiting for a review. To list pending reviews: tessera review list")
+
+
+def acceptance_of(store: Tessera, task_id: str) -> Question:
+    """Return the question that asks to accept a task without changes. Raise `NotFound` if there is none."""
+    if asked := _question_about(store, task_id, acceptance.task_of):
+        return asked
+    raise NotFound(f"{task_id} is not waiting to be accepted. To see the tasks that are: tessera status")
+
+
+def _question_about(store: Tessera, task_id: str, task_of: Callable[[object], str | None]) -> Question | None:
     ids = {task_id, landing_tasks.original_id(task_id)}
     for given in list(ids):
         with suppress(Forbidden, NotFound):  # the key may cover only the landings
             task = store.task(given, follow=True)
             ids |= {task.task_id, landing_tasks.attempts_of(task)[0]}
     for asked in blockers.all_open_questions(store, None):
-        if (own := questions.task_of(asked.answer_schema)) and ids & {own, asked.task_id}:
-            return of_question(store, asked)
-    raise NotFound(f"{task_id} is not waiting for a review. To list pending reviews: tessera review list")
+        if (own := task_of(asked.answer_schema)) and ids & {own, asked.task_id}:
+            return asked
+    return None
 
 
 def of_question(store: Tessera, asked: Question) -> Pending:

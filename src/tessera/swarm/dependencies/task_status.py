@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -58,6 +60,12 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
         ids = [task.task_id for task in chain.tasks]
         found.append(UserTask(ids, chain.last, status, reason, blockages.get(last_id), links.get(last_id)))
     return found
+
+
+def tally(tasks: Iterable[UserTask]) -> str:
+    """Return the number of tasks with each status, such as "3 landed, 1 failed"."""
+    counts = Counter(task.status for task in tasks if task.status is not Status.REPLACED)
+    return ", ".join(f"{counts[status]:,} {status}" for status in Status if counts[status]) or "no tasks"
 
 
 def _chains(store: Tessera, queue: str, landings: str) -> list[Chain[FoundTask]]:

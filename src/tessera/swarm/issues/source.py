@@ -162,10 +162,15 @@ class IssueSource:
         """Start a task that is blocked by failed dependencies, if their issues are now closed.
 
         Closing an issue signals that its work is no longer needed. The issues of all the task's dependencies
-        must be closed.
+        must be closed, except those that were accepted without changes.
         """
         needed = self._store.task(blockage.question.task_id).depends_on
-        origins = [origin_in(self._store.task(task_id).brief) for task_id in needed]
+        found = (resolution.resolve(self._store, task_id) for task_id in needed)
+        origins = [
+            origin_in(each.task.brief)
+            for each in found
+            if each and each.task and each.state is not State.DONE
+        ]
         if any(each and each.number in self._listed for each in origins):
             return
         issues = [each and read(self._forge, each.number) for each in origins]

@@ -19,6 +19,7 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.lifecycle.resolution import Dependency, State
+from tessera.user_tasks import acceptance
 
 RESTART: Final = "To start over, remove the label, wait for this comment to change, and add the label again."
 QUEUED: Final = "Queued."
@@ -92,6 +93,12 @@ def describe(store: Tessera, task: UserTask) -> str:
         case Status.BLOCKED:
             return "The task is blocked. `tessera status` shows what to do."
     if last.wait_reason == "input":
+        for asked in store.questions(last.task_id, open=True).questions:
+            if task_id := acceptance.task_of(asked.answer_schema):
+                return (
+                    f"The agent changed nothing. {logs} shows its answer. Issues that depend on this one wait"
+                    f" until it is closed, or accepted with `{acceptance.command_for(task_id)}`."
+                )
         return "Waiting for a person. `tessera status` shows the question."
     if (link := link_of(store, store.task(last.task_id))) and link.waiting_for:
         return f"The pull request {link.url} is waiting for {link.waiting_for}."

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -17,11 +17,21 @@ from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.lifecycle import tasks
-from tessera.swarm.lifecycle.outcomes import Landed, NeedsApproval, NeedsChanges, Outcome, Postponed, SentBack
+from tessera.swarm.lifecycle import delivery, tasks
+from tessera.swarm.lifecycle.outcomes import (
+    Accepted,
+    Landed,
+    NeedsApproval,
+    NeedsChanges,
+    Outcome,
+    Postponed,
+    SentBack,
+)
+from tessera.swarm.lifecycle.pull_request_state import inherited
 from tessera.swarm.lifecycle.work import Cause, Returned, Work, split_brief, stored_output, title_of, work_in
 from tessera.swarm.permissions.rules import ANSWER_SCHEMA
 from tessera.swarm.runners.commit_message import summary_of
+from tessera.swarm.runners.earlier_work import starting_point
 from tessera.swarm.transcript import recording
 from tessera.triage.causes import error_summary
 from tessera.user_tasks.names import derived_id
@@ -45,11 +55,12 @@ class Candidate:
 
     @property
     def is_unchanged(self) -> bool:
-        """True if the task changed no files.
+        """True if the task changed no files, and has no pull request to conclude.
 
-        There is then no branch to merge. The only step left is to mark the task as done in its plan file.
+        There is then no branch to merge. The task only has to be accepted, and ticked in its plan file.
         """
-        return tasks.UNCHANGED in self.context.lease.brief
+        is_empty = delivery.is_empty(self.output) and inherited(self.task) is None
+        return is_empty or tasks.UNCHANGED in self.context.lease.brief
 
     @property
     def causes(self) -> tuple[str, ...]:
@@ -123,7 +134,9 @@ class Pipeline:
             return msgspec.to_builtins(SentBack(next_id, returned.branch, returned.why))
         context.shows_life(lambda: True)  # every step has its own time limit
         try:
-            for stage in () if candidate.is_unchanged else self._stages:
+            if candidate.is_unchanged:
+                return self._conclude(candidate, self._accept(candidate))
+            for stage in self._stages:
                 if (outcome := stage(candidate)) is not None:
                     return self._conclude(candidate, outcome)
             return self._conclude(candidate, self._target.land(candidate))
@@ -135,6 +148,18 @@ class Pipeline:
             blockers.resolve(context)  # whatever blocked the landing before, it has now got further
             message = f"git: {error}" if isinstance(error, GitError) else str(error)
             raise Failed(recording.current().redact(message)) from None  # a cause would be stored
+
+    def _accept(self, candidate: Candidate) -> Outcome:
+        """Have a task that changed nothing accepted, and then tick its box."""
+        if tasks.UNCHANGED in candidate.context.lease.brief:  # it needs no acceptance
+            return self._target.land(candidate)
+        decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output)
+        if isinstance(decision, Accepted) and self._repository.landing.tick:
+            ticking = replace(candidate, work=Work("", starting_point(self._repository)))
+            if not isinstance(ticked := self._target.land(ticking), Landed):
+                return ticked
+            self._attest(ticking, ticked)
+        return decision
 
     def _conclude(self, candidate: Candidate, outcome: Outcome) -> Any:
         if isinstance(outcome, Postponed):
@@ -148,10 +173,14 @@ class Pipeline:
                 return Park(question[:QUESTION_CHARS_MAX], input_schema=answer_schema or ANSWER_SCHEMA)
             case NeedsChanges():
                 return msgspec.to_builtins(self._send_back(candidate, outcome))
+            case Accepted():
+                self._say(f"accepted without changes: {candidate.title}")
+                if candidate.work.branch:
+                    self._clean_up(candidate, None, tasks.attempts_of(candidate.task))
             case Landed() if not candidate.is_unchanged:
                 lineage = tasks.lineage_of(candidate.context.store, candidate.task)
                 task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
-                self._clean_up(candidate, outcome, task_ids)
+                self._clean_up(candidate, outcome.pushed_to, task_ids)
                 if candidate.work.includes and not outcome.left_out:
                     from tessera.swarm.landing import included
 
@@ -187,7 +216,7 @@ class Pipeline:
         self._say(f"sent back to an agent: {candidate.title}: {reason}")
         return SentBack(task_id, work.branch, why)
 
-    def _clean_up(self, candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> None:
+    def _clean_up(self, candidate: Candidate, pushed_to: str | None, task_ids: Iterable[str]) -> None:
         """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits."""
         branches, work = self._repository.branches, candidate.work
         names = {work.branch} if branches.is_task_branch(work.branch) else set()
@@ -195,7 +224,7 @@ class Pipeline:
             names |= branches.of_task(name_of(task_id)).keys()
         for name in names:
             branches.delete(name, if_part_of=work.commit)
-        if landed.pushed_to is not None:  # this push included whatever an earlier release failed to push
+        if pushed_to is not None:  # this push included whatever an earlier release failed to push
             store, queue = candidate.context.store, candidate.context.lease.queue
             with suppress(TesseraError):  # the key may not dismiss tasks
                 dead = store.find_tasks(
@@ -214,6 +243,8 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
     if output is None:  # an earlier release requeued landings without their dependency
         output = stored_output(store, task.task_id)
     work = work_in({"commit": lease.brief[tasks.UNCHANGED]} if tasks.UNCHANGED in lease.brief else output)
+    if work is None and delivery.is_empty(output):
+        work = Work("", "")
     if work is None or not isinstance(output, dict):
         raise Failed(f"nothing to merge: {task.task_id} is {task.state} and has not submitted a commit")
     title = title_of(context.handover.title.removeprefix(tasks.TITLE_PREFIX), task.brief) or task.task_id
@@ -231,6 +262,4 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
                 job.cost_usd or 0 for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs
             )
     cost = f", ${usd:,.2f}" if usd else ""
-    if not files and "files" in output and landed.pull_request is None:  # people may push to a pull request
-        return f"no changes to land: {candidate.title} (its commits leave every file as it was{cost})"
     return f"landed: {candidate.title} ({files:,} file{'' if files == 1 else 's'}{cost})"

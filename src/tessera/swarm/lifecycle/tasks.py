@@ -67,7 +67,7 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
 def enqueue_tick(store: Tessera, queue: str, task_id: str, title: str, base: str) -> None:
     """Enqueue a task that marks `task_id` as done in the Markdown plan that it came from.
 
-    Use this if `task_id` changed no files, and so has no branch to merge. `base` is the commit from which its
+    Use this if `task_id` changed no files and needs no acceptance. `base` is the commit from which its
     agent started.
     """
     store.enqueue(

@@ -11,9 +11,9 @@ from tessera.swarm.forges.model import PullRequest
 from tessera.swarm.git import provenance
 from tessera.swarm.landing.history import message_of
 from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_git_programs
-from tessera.swarm.lifecycle import tasks
+from tessera.swarm.lifecycle import delivery, tasks
 from tessera.swarm.lifecycle.origin import origin_in
-from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.lifecycle.outcomes import Accepted, Landed, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.review import approvals
@@ -52,6 +52,17 @@ def close(visit: Visit, refused: Refused) -> Refused:
         texts.comment_once(visit.forge, number, "refused", visit.candidate.task.task_id, text)
         visit.forge.close_pull_request(number)
     return refused
+
+
+def withdraw(visit: Visit) -> Outcome:
+    """Ask a person about a round that has undone all of the task's changes, then close the pull request."""
+    candidate = visit.candidate
+    decision = delivery.decide(visit.context, candidate.task, candidate.title, candidate.output)
+    if isinstance(decision, Accepted) and (number := visit.state.record.number) is not None:
+        text = "The task was accepted without changes, so this pull request is no longer needed."
+        texts.comment_once(visit.forge, number, "accepted", candidate.task.task_id, text)
+        visit.forge.close_pull_request(number)
+    return close(visit, decision) if isinstance(decision, Refused) else decision
 
 
 def _push(visit: Visit) -> Outcome | None:

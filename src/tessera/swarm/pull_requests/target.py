@@ -19,6 +19,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.pipeline import Candidate, Stage
+from tessera.swarm.lifecycle import delivery
 from tessera.swarm.lifecycle.outcomes import Landed, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tessera.swarm.pull_requests import activity, feedback, merging, publishing, reviewing, rounds, texts
@@ -92,6 +93,8 @@ class PullRequestTarget:
 
     def _step(self, visit: Visit) -> Outcome:
         pull_request = _find(visit)
+        if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
+            return _ended(visit, pull_request) or publishing.withdraw(visit)
         if outcome := _ended(visit, pull_request) or reviewing.hold(visit, self._review, pull_request):
             return outcome
         if pull_request is not None and approvals.of(visit.candidate):  # the review may have taken long

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 
-from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
+from tessera.core.errors import Forbidden, NotFound, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
@@ -16,7 +16,9 @@ from tessera.library.admin_check import is_admin
 from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.lifecycle import resolution
+from tessera.swarm.lifecycle import delivery, resolution
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.lifecycle.work import stored_output, title_of, work_in
 from tessera.swarm.runners import checkpoint
@@ -40,12 +42,18 @@ class Gate:
     """
 
     def __init__(
-        self, store: Tessera, say: Callable[[str], object], *, has_lander: bool, pull_requests: bool = False
+        self,
+        store: Tessera,
+        say: Callable[[str], object],
+        *,
+        has_lander: bool,
+        lands: bool = True,
+        pull_requests: bool = False,
     ) -> None:
         """Set up the checks that make a task wait until its dependencies are finished and merged.
 
         `has_lander` says whether a merge worker will run. If not, tasks do not wait for merges that are only
-        queued, because those may never start.
+        queued, because those may never start. Without `lands`, a dependency needs no acceptance either.
 
         With `pull_requests`, a task also waits until its subtasks are merged. This keeps their commits out of
         the task's own pull request.
@@ -53,7 +61,7 @@ class Gate:
         self._pull_requests = pull_requests
         self._store = store
         self._say = say
-        self._has_lander = has_lander
+        self._has_lander, self._lands = has_lander, lands
         self._postponed: dict[str, set[str]] = {}  # task ids by dependency
         self._reported: set[str] = set()  # the ids of failed tasks
 
@@ -96,6 +104,10 @@ class Gate:
         failed = next((each for each in dependencies if each.state is State.FAILED), None)
         if failed is not None and not blocked.may_run_anyway(context.handover.questions):
             return self._block(context, failed)
+        # A list, so that a person gets all questions together.
+        for held in [self._require_acceptance(context, each) for each in dependencies if self._lands]:
+            if held is not None:
+                return held
         for dependency in dependencies:
             if self._must_wait_for(dependency):
                 return self._postpone(lease, dependency)
@@ -105,6 +117,30 @@ class Gate:
         return {
             resolution.UNLANDED: [each.task_id for each in dependencies if self._is_passed_on(each, lease)]
         }
+
+    def _require_acceptance(self, context: Context, dependency: Dependency) -> Park | Release | None:
+        """Hold the task back if `dependency` delivered nothing, and no person has accepted that.
+
+        The dependency's landing asks. If this worker cannot rely on one, the task asks for itself.
+        """
+        store, lease, task = self._store, context.lease, dependency.task
+        if dependency.outcome or dependency.state is State.FAILED or self._must_wait_for(dependency):
+            return None
+        given = (each.output for each in lease.dependencies if each.task_id == dependency.task_id)
+        output = stored_output(store, task.task_id) if task else next(given, None)
+        schema = {"$comment": f"unaccepted:{dependency.task_id}", "enum": [blocked.RUN]}
+        may_run = any(
+            each.answer_schema == schema and each.answered_at for each in context.handover.questions
+        )
+        if may_run or not delivery.is_empty(output) or (task and delivery.is_exempt(store, task)):
+            return None
+        title = read_title(store, dependency.task_id)
+        if task and self._has_lander and not dependency.has_expired:
+            with suppress(Forbidden, NotFound, ScopeDenied):
+                landing_tasks.enqueue_landing(store, task.queue, task.task_id, title, ())
+                return Release(POSTPONE_SECONDS)
+        question = f'Answer "{blocked.RUN}" to start this task, although {delivery.describe(title, output)}'
+        return Park(question, _recheck_seconds(lease) if dependency.state is State.LANDING else None, schema)
 
     def _must_wait_for(self, dependency: Dependency) -> bool:
         if dependency.state is State.LANDING and dependency.landing is not None:
@@ -146,7 +182,7 @@ class Gate:
             self._reported.add(failed_id)
             title = title_of(context.handover.title, lease.brief) or lease.task_id
             self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")
-        recheck = None if self._may_resume else min(RECHECK_SECONDS * 2**lease.parks, DAY_SECONDS)
+        recheck = None if self._may_resume else _recheck_seconds(lease)
         question = f'This task {cause}. Answer "{blocked.RUN}" to start it without that work.{fix}'
         return Park(question, recheck, blocked.answer_schema(failed.task_id))
 
@@ -154,3 +190,7 @@ class Gate:
     def _may_resume(self) -> bool:
         """True if this worker's API key has admin rights, which it needs to resume blocked tasks."""
         return is_admin(self._store)
+
+
+def _recheck_seconds(lease: Lease) -> int:
+    return min(RECHECK_SECONDS << lease.parks, DAY_SECONDS)

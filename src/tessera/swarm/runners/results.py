@@ -17,8 +17,9 @@ from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.lifecycle import sharing
+from tessera.swarm.lifecycle import delivery, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.work import Work, fitted, output_for, shortened_answer, split_brief, title_of
 from tessera.swarm.runners import commit_check, commit_message
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
@@ -96,7 +97,7 @@ def finish(
 def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
     """Build the output of a finished task: the agent's answer, branch, commit and diff.
 
-    If `lands` is True, also enqueue a task that merges the branch.
+    If `lands` is True, also enqueue a task that merges the branch, or has a task without changes accepted.
     """
     assert saved.finished is not None
     store, lease, place, finished = context.store, context.lease, saved.worktree, saved.finished
@@ -104,7 +105,12 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     returned = split_brief(lease.brief)[1]
     has_pull_request = lands and returned is not None and returned.pull_request is not None
     if finished.commit == place.base and not has_pull_request:  # a landing has to conclude a merged one
-        if lands and repository.landing.tick and source_in(lease.brief):
+        ticks = repository.landing.tick and source_in(lease.brief)
+        matters = finished.outcome == "done" or ticks or returned or origin_in(lease.brief)
+        if lands and matters and not delivery.is_exempt(store, store.task(lease.task_id)):
+            locks = commit_check.alone_of(store, lease.task_id)
+            landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
+        elif lands and ticks:
             landing_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
         return {"answer": finished.answer, "branch": None, "outcome": finished.outcome}
     git = repository.clone.git

@@ -15,6 +15,7 @@ from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.work import split_brief, title_of
 from tessera.swarm.permissions.rules import TOOL_SERVER
+from tessera.user_tasks.acceptance import REPORT
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 DONE: Final = "DONE"
@@ -128,7 +129,10 @@ def unfinished_work(place: TaskBranch) -> str:
 
 def text_of(brief: dict[str, Any]) -> str:
     """Format `brief`, the task's input, as text, omitting metadata about its source plan or issue."""
-    return _as_text({name: value for name, value in brief.items() if name not in (SOURCE, ORIGIN)})
+    is_report = brief.get(REPORT) is True
+    hidden = (SOURCE, ORIGIN, REPORT) if is_report else (SOURCE, ORIGIN)
+    text = _as_text({name: value for name, value in brief.items() if name not in hidden})
+    return f"{text}\n\nThis task asks for a report. Put it in your final message." if is_report else text
 
 
 def quoted(introduction: str, output: str) -> str:

@@ -18,6 +18,7 @@ from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import find_all, tasks_in
+from tessera.user_tasks import acceptance
 
 BLOCKED_SECONDS: Final = 20  # in which the user can fix a problem before `--drain` gives up
 BLOCKED_POLL_SECONDS: Final = 2
@@ -62,7 +63,7 @@ class Drain:
 
         A cause such as a failing setup command may be temporary. So this returns True only once the tasks
         have been stuck for 20 seconds and each blocked task has been retried in this run. If failed
-        dependencies are the only cause, it returns True immediately.
+        dependencies or missing acceptances are the only cause, it returns True immediately.
         """
         now_us = self._runtime.elapsed_us()
         if now_us < self._poll_at_us:
@@ -70,8 +71,13 @@ class Drain:
         self._poll_at_us = now_us + BLOCKED_POLL_SECONDS * SECOND_US
         if self._monitor.blocks_everything(self._queues):
             return True
+        before = self._store.counts().queues
         blocked = self._only_blocked()
-        if not blocked:
+        if blocked == set():  # only acceptances are missing, unless a task has moved between the reads
+            after = self._store.counts().queues
+            is_idle = all(before[name] == after[name] and not after[name].leased for name in self._queues)
+            return is_idle and not self._waits_for_other_queues()
+        if blocked is None:
             self._blocked_since_us = None
             self._still_blocked.clear()
             return False
@@ -86,39 +92,48 @@ class Drain:
         )
         return blocked <= self._still_blocked and not self._waits_for_other_queues()
 
-    def _only_blocked(self) -> set[str]:
-        """Return the ids of the blocked tasks, or an empty set if other tasks can still make progress.
+    def _only_blocked(self) -> set[str] | None:
+        """Return the ids of the blocked tasks, or None if other tasks can still make progress.
 
-        "Blocked" means held up by a problem such as a failing setup command. The result is also empty while
-        an ordinary question is waiting for a person's answer.
+        "Blocked" means held up by a problem such as a failing setup command. A task that needs acceptance
+        makes no progress either, but one that waits for the answer to an ordinary question does.
         """
         blocked = {
             question.task_id
             for queue in self._queues
             for question in blockers.open_questions(self._store, queue)
         }
-        if not blocked:
-            return set()
+        unaccepted = {
+            question.task_id
+            for queue in self._landings
+            for question in blockers.all_open_questions(self._store, queue)
+            if acceptance.task_of(question.answer_schema)
+        }
+        if not (held := blocked | unaccepted):
+            return None
         resolve = cache(partial(resolution.resolve, self._store))
         runnable = set()
         for queue in self._queues:
             for state in ("leased", "ready"):
                 for task in tasks_in(self._store, queue, state):
-                    awaited = (each.deciding for each in map(resolve, task.depends_on) if each)
+                    # With pull requests, a parent is postponed until its subtasks have landed.
+                    is_postponed = state == "ready" and task.not_before and not task.failures
+                    needs = (*task.depends_on, *(task.children if is_postponed else ()))
+                    awaited = (each.deciding for each in map(resolve, needs) if each)
                     if task.task_id in blocked:
                         runnable.add(task.task_id)
-                    elif not any(each and each.task_id in blocked for each in awaited):
-                        return set()
-        return set() if self._awaits_answer() else runnable
+                    elif task.task_id in held or not any(each and each.task_id in held for each in awaited):
+                        return None
+        return runnable if (runnable or unaccepted) and not self._awaits_answer(unaccepted) else None
 
-    def _awaits_answer(self) -> bool:
+    def _awaits_answer(self, unaccepted: set[str]) -> bool:
         """Return True if a task is waiting for a person's answer.
 
-        Tessera's own questions about failed dependencies do not count.
+        Tessera's own questions about failed dependencies, and those of `unaccepted`, do not count.
         """
         queues = [queue for queue in self._queues if self._store.backlog(queue).parked]
         found = self._monitor.read() if queues else []
-        blocked = {task_id for each in found for task_id in (*each.task_ids, *each.join_ids)}
+        blocked = unaccepted | {task_id for each in found for task_id in (*each.task_ids, *each.join_ids)}
         return any(
             task.wait_reason == "input" and task.task_id not in blocked
             for queue in queues

@@ -42,7 +42,7 @@ class TaskProgress:
         self._store = store
         self._is_lander = spec.agents is None
         self._titles: dict[str, str] = {}  # of running tasks, by id
-        self._unchanged: set[str] = set()  # the tasks that are about to finish without a branch
+        self._unchanged: dict[str, str] = {}  # the final messages of tasks that changed nothing, by id
 
     def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
         """Wrap an async handler, to report when it starts a task and when its agent asks a question."""
@@ -58,8 +58,8 @@ class TaskProgress:
             outcome = await handler(lease, context)
             if isinstance(outcome, Release) and not context.stopping:
                 await asyncio.to_thread(self._report_release, lease, title)
-            elif isinstance(outcome, dict) and outcome.get("branch") is None:
-                self._unchanged.add(lease.task_id)
+            elif isinstance(outcome, dict) and not outcome.get("files"):
+                self._unchanged[lease.task_id] = abridged(str(outcome.get("answer") or ""))
             return outcome
 
         return watched
@@ -70,15 +70,17 @@ class TaskProgress:
         title = self._titles.pop(lease.task_id, None)
         if title is None and report.word in (reports.FAILED, reports.LOST):
             title = read_title(self._store, lease.task_id)
-        is_unchanged = lease.task_id in self._unchanged
-        self._unchanged.discard(lease.task_id)
+        message = self._unchanged.pop(lease.task_id, None)
         if report.word == reports.FAILED:
             what = "landing failed" if self._is_lander else "failed"
             say(f"{what}: {title} {_failure(report)}")
         elif report.word == reports.LOST:
             say(f"stopped: {title}: {shortened(report.why, REASON_CHARS) or 'its lease has ended'}")
         elif report.word == reports.DONE and not self._is_lander and lease.kind != JOIN_KIND:
-            say(f"finished{' without changes' if is_unchanged else ''}: {title} ({report.seconds:.0f} s)")
+            line = (
+                f"finished{'' if message is None else ' without changes'}: {title} ({report.seconds:.0f} s)"
+            )
+            say(f"{line}: {message}" if message else line)
 
     def cannot_claim(self, trouble: TesseraError) -> None:
         """Print that a claim failed and will be retried."""

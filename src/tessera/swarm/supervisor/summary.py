@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
@@ -10,11 +9,12 @@ from tessera.library import Tessera
 from tessera.reviews import questions as review_questions
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.dependencies.task_status import Status, UserTask
+from tessera.swarm.dependencies.task_status import Status, UserTask, tally
 from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.runners.task_costs import Used, spent_on
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.progress import abridged
+from tessera.user_tasks import acceptance
 
 _OPEN_QUESTIONS: Final = ("questions", "list", "--open")
 _PROBLEMS_MAX: Final = 3  # blocked tasks usually share one cause
@@ -41,27 +41,37 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
         for task in tasks
         if task.status is Status.WAITING and task.last.wait_reason == "input"
     }
+    questions = [
+        asked
+        for asked in (blockers.all_open_questions(store, None) if parked else ())
+        if asked.task_id in parked
+    ]
     reviews = {
         asked.task_id: task_id
-        for asked in (blockers.all_open_questions(store, None) if parked else ())
-        if asked.task_id in parked and (task_id := review_questions.task_of(asked.answer_schema))
+        for asked in questions
+        if (task_id := review_questions.task_of(asked.answer_schema))
     }
     for task_id in list(reviews.values())[:LINES_MAX]:
         yield f"needs review: {read_title(store, task_id)}: {advice.command('review', 'show', task_id)}"
     if (more := len(reviews) - LINES_MAX) > 0:
         yield f"{more:,} more need review. To list them: {advice.command('review', 'list')}"
-    if parked - reviews.keys():
+    unaccepted = [
+        (asked, task_id) for asked in questions if (task_id := acceptance.task_of(asked.answer_schema))
+    ]
+    for asked, task_id in unaccepted[:LINES_MAX]:
+        yield f"needs acceptance: {abridged(asked.question)}"
+        yield f"  To accept it (or add --refuse): {advice.command('accept', task_id)}"
+        yield f"  To send it back: {advice.command('redo', task_id, 'COMMENT')}"
+    if len(parked) > len(reviews) + len(unaccepted[:LINES_MAX]):
         yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
     for queue, queue_tasks in by_queue.items():
-        counts, used = Counter(task.status for task in queue_tasks), spent_on(store, queue)
-        del counts[Status.REPLACED]
-        shown = (f"{counts[status]:,} {status}" for status in Status if counts[status])
+        used = spent_on(store, queue)
         spent = (
             f"; ${used.usd:,.2f}, {used.tokens:,} tokens"
             if used != Used() or store.costs(queue).looked
             else ""
         )
-        yield f"{queue}: {', '.join(shown) or 'no tasks'}{spent}"
+        yield f"{queue}: {tally(queue_tasks)}{spent}"
 
 
 def _failures(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:

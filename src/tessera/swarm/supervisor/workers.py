@@ -98,7 +98,13 @@ def agent_worker(
         listener=reporter,
     )
     pull_requests = spec.lands and repository.uses_pull_requests
-    gate = Gate(store, say, has_lander=spec.is_supervised or pull_requests, pull_requests=pull_requests)
+    gate = Gate(
+        store,
+        say,
+        has_lander=spec.is_supervised or pull_requests,
+        lands=spec.lands,
+        pull_requests=pull_requests,
+    )
     monitor = blocked.Monitor(store, spec.queues)
     with _handler(settings, store, breaker) as (handler, may_claim):
 

@@ -1,0 +1,61 @@
+"""Decide whether a task that delivered nothing counts as finished, or needs a person's acceptance.
+
+Why: docs/decisions/swarm.md#a-task-that-delivers-nothing-needs-acceptance
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from tessera.core.safe_text import shortened
+from tessera.library import Tessera
+from tessera.queue.models import TaskView
+from tessera.swarm.lifecycle import resolution, tasks
+from tessera.swarm.lifecycle.outcomes import Accepted, NeedsApproval, Refused
+from tessera.swarm.lifecycle.resolution import Dependency, State
+from tessera.swarm.lifecycle.work import split_brief
+from tessera.user_tasks import acceptance
+from tessera.worker import Context
+
+MESSAGE_CHARS_MAX: Final = 1_200
+
+
+def is_empty(output: Any) -> bool:
+    """Return True if an agent's output has no commit, or only commits that leave every file as it was.
+
+    An output without a commit or an `outcome` is from a release that accepted all such tasks.
+    """
+    match output:
+        case {"answer": _, "branch": None, "outcome": _} | {"commit": _, "base": _, "files": []}:
+            return True
+    return False
+
+
+def is_exempt(store: Tessera, task: TaskView) -> bool:
+    """Return True if `task` need not change anything: it is a report, or its subtasks did the work."""
+    brief, returned = split_brief(task.brief)
+    if isinstance(brief, dict) and brief.get(acceptance.REPORT) is True:
+        return True
+    return not returned and bool(resolution.final_landing(store, Dependency(task.task_id, State.DONE, task)))
+
+
+def decide(context: Context, task: TaskView, title: str, output: Any) -> Accepted | Refused | NeedsApproval:
+    """Return the outcome of the current landing, whose `task` delivered nothing."""
+    if is_exempt(context.store, task):
+        return Accepted(None)
+    for asked in context.handover.questions:
+        is_own = asked.task_id == context.lease.task_id and acceptance.task_of(asked.answer_schema)
+        if is_own and asked.answer == acceptance.ACCEPT:
+            return Accepted(asked.answered_by or "the store's owner")
+        if is_own and asked.answered_at:
+            return Refused(output.get("branch") or "", "it changed nothing, and a person has refused that")
+    task_id, text = tasks.attempts_of(task)[0], describe(title, output)
+    notice = f"needs acceptance: {shortened(title, 100)}: {acceptance.command_for(task_id)}"
+    return NeedsApproval(text, acceptance.schema_for(task_id), notice)
+
+
+def describe(title: str, output: Any) -> str:
+    """Return a text that says that a task changed nothing, and quotes the end of the agent's message."""
+    message = str(output.get("answer") or "").strip() or "(none)"
+    end = f"{'…' if len(message) > MESSAGE_CHARS_MAX else ''}{message[-MESSAGE_CHARS_MAX:]}"
+    return f'"{shortened(title, 100)}" changed nothing. The agent\'s final message:\n{end}'

@@ -1,0 +1,125 @@
+"""A task that delivers nothing is not landed, ticked or built on until a person accepts it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tessera.core.runtime import real_runtime
+from tessera.swarm.dependencies import task_status
+from tessera.swarm.lifecycle import tasks
+from tessera.swarm.supervisor import summary
+from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor.drain import Drain
+from tests.swarm.cli_runner import InProcess
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import QUEUE, Swarm
+
+NOTHING = "echo It is already there."
+UNDONE = f"touch x; git add x; git commit -qm Add; git rm -q x; git commit -qm Undo; {NOTHING}"
+
+
+@pytest.fixture
+def swarm(project: Project) -> Swarm:
+    swarm = Swarm(project)
+    swarm.sections = {"is_supervised": True}
+    return swarm
+
+
+def tally(project: Project) -> str:
+    return task_status.tally(task_status.of_queue(project.store, QUEUE))
+
+
+@pytest.mark.parametrize(
+    ("script", "command", "expected"),
+    [
+        (NOTHING, "accept a", "1 landed, 1 finished without changes"),
+        (UNDONE, "accept land:a", "1 landed, 1 finished without changes"),
+        (NOTHING, "accept a --refuse", "1 failed, 1 blocked"),
+    ],
+    ids=["accepted", "empty-diff", "refused"],
+)
+def test_a_dependent_waits_for_the_decision(
+    project: Project, swarm: Swarm, cli: InProcess, script: str, command: str, expected: str
+) -> None:
+    store = project.store
+    swarm.task("a", script, "touch a")
+    swarm.task("b", "touch b", depends_on=["a"])
+    assert "needs acceptance: Do a: tessera accept a" in swarm.drain()
+    assert not swarm.prompts("b")
+    assert Drain(store, [QUEUE], real_runtime()).is_stuck()
+    closing = "\n".join(summary.lines(store, {QUEUE: task_status.of_queue(store, QUEUE)}, Advice()))
+    for text in (closing, cli.paste("tessera status")):
+        assert "It is already there." in text
+        assert "tessera accept a" in text
+
+    cli.paste(f"tessera {command}")
+    assert not Drain(store, [QUEUE], real_runtime()).is_stuck()
+    swarm.drain()
+    swarm.drain()
+    assert tally(project) == expected
+    assert "Undo" not in project.git("log", "main")
+    assert project.branches() == ["main"]
+
+
+def test_a_later_dependent_asks_first_also_after_a_requeue(
+    project: Project, swarm: Swarm, cli: InProcess
+) -> None:
+    swarm.task("a")
+    project.store.cancel("a", "Not now.")
+    project.store.requeue_tasks(["a"])
+    swarm.scripts(project.store.task("a", follow=True).task_id, NOTHING)
+    swarm.drain()
+    assert tally(project) == "1 finished without changes"
+    swarm.task("b", "touch b", depends_on=["a"])
+    assert "needs acceptance" in swarm.drain()
+    assert not swarm.prompts("b")
+    cli.paste("tessera accept a")
+
+
+@pytest.mark.parametrize(
+    ("brief", "fields"),
+    [({"report": True}, {"outcome": "done"}), ({}, {})],
+    ids=["report", "earlier-release"],
+)
+def test_some_tasks_need_no_acceptance(project: Project, swarm: Swarm, brief: Any, fields: Any) -> None:
+    store = project.store
+    store.enqueue(queue=QUEUE, kind="code", brief=brief, task_id="a")
+    store.submit("a", store.claim(QUEUE, "w").fencing_token, {"answer": "", "branch": None, **fields}, "a")
+    swarm.task("b", NOTHING, depends_on=["a"])
+    swarm.drain()
+    assert tally(project) == "2 finished without changes"
+
+
+@pytest.mark.parametrize("asks", [False, True])
+def test_subtasks_can_deliver_for_their_parent(project: Project, swarm: Swarm, asks: bool) -> None:
+    store = project.store
+    swarm.task("a", NOTHING)
+    store.split("a", store.claim(QUEUE, "w").fencing_token, [{"kind": "code", "brief": {}}])
+    (child,) = store.task("a").children
+    output = {"answer": "", "branch": None, "outcome": "no_change"}
+    for task_id in (child, "a"):
+        store.submit(task_id, store.claim(QUEUE, "w").fencing_token, output, task_id)
+    if not asks:
+        landings = tasks.define_queue_for(store, QUEUE)
+        tasks.enqueue_landing(store, QUEUE, child, "A part", [])
+        lease = store.claim(landings, "w")
+        store.submit(lease.task_id, lease.fencing_token, {"landed": "abcd", "into": "main"}, "landed")
+    swarm.task("b", NOTHING, depends_on=["a"])
+    assert ("needs acceptance" in swarm.drain()) is asks
+
+
+def test_a_dependent_asks_for_itself_if_no_landing_can(
+    project: Project, swarm: Swarm, cli: InProcess
+) -> None:
+    store, output = project.store, {"answer": "Fine.", "branch": None, "outcome": "done"}
+    store.define_queue("other")
+    store.enqueue(queue="other", kind="code", brief={}, task_id="a")
+    store.submit("a", store.claim("other", "w").fencing_token, output, "a")
+    swarm.task("b", NOTHING, depends_on=["a"])
+    swarm.drain()
+    assert store.task("b").park_reason.endswith("Fine.")
+    cli.paste("tessera resume b run")
+    swarm.drain()
+    assert swarm.prompts("b")
