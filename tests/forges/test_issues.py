@@ -13,6 +13,7 @@ import tessera
 from tessera.core.errors import Forbidden
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config, poller
+from tessera.swarm.dependencies import blocked
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.forges.model import Comment, ForgeUnavailable, Issue
 from tessera.swarm.issues import source, text
@@ -24,6 +25,7 @@ from tessera.swarm.pull_requests import texts
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import reported, summary
 from tessera.swarm.supervisor.advice import Advice
+from tessera.user_tasks import acceptance
 from tests.forges.proxy import LossyProxy
 from tests.forges.team import TOKEN_VARIABLE
 from tests.system.agents.waiting import until
@@ -267,6 +269,29 @@ def test_a_dependent_keeps_waiting_when_retention_removes_a_round(issues, store,
     store.remove_expired()
     assert issues.task_ids() == [issues.id(number), rounds[1], "dependent"]
     assert resolution.resolve(store, issues.id(number)).state is resolution.State.UNFINISHED
+
+
+def test_a_dependent_waits_until_an_issue_without_changes_is_closed(issues, store):
+    first = issues.team.open_issue("One", label=LABEL)
+    second = issues.team.open_issue("Two", f"Depends on #{first}", label=LABEL)
+    issues.settle()
+    issues.finish(first)
+    lease = store.claim("tasks.landing", "lander")
+    store.park(
+        lease.task_id, lease.fencing_token, "Private", input_schema=acceptance.schema_for(issues.id(first))
+    )
+    issues.settle()
+    assert f"`tessera accept {issues.id(first)}`" in issues.status(first)
+    assert f"Waiting for #{first}" in issues.status(second)
+    issues.team.edit_issue(first, state="closed")
+    issues.settle()
+    assert resolution.resolve(store, issues.id(first)).state is resolution.State.FAILED
+    lease = store.claim(QUEUE, "agent")
+    store.park(
+        lease.task_id, lease.fencing_token, "Run?", input_schema=blocked.answer_schema(issues.id(first))
+    )
+    issues.settle()
+    assert blocked.may_run_anyway(store.questions(lease.task_id).questions)
 
 
 def test_an_issue_that_is_reopened_after_its_merge_gets_a_new_task(issues, store):

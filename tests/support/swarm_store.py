@@ -16,6 +16,7 @@ from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Returned
+from tessera.user_tasks import acceptance
 from tessera.user_tasks.stored import Advance, Record
 from tessera.user_tasks.work import work_in
 
@@ -155,6 +156,10 @@ class SampleSwarm:
         review = self.review(task_id, verdict=_APPROVAL, was_asked=True)
         landing = self.finish(task_id, None, DIFF, **{CHECKPOINT_KEY: review})
         self.ask(landing, questions.text_for(review), questions.schema_for(review))
+
+    def ask_for_acceptance(self, task_id: str) -> str:
+        """Finish a task, and park its landing as if it had changed nothing. Return the landing's id."""
+        return self.ask(self.finish(task_id, diff=""), "It changed nothing.", acceptance.schema_for(task_id))
 
     def publish(self, task_id: str, awaited: pull_requests.Awaited, url: str = "") -> None:
         """Submit an agent's work, and leave its landing waiting for the forge."""

@@ -6,8 +6,10 @@ from typing import Any
 
 import pytest
 
+from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.runtime import real_runtime
 from tessera.swarm.dependencies import task_status
+from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.supervisor import summary
 from tessera.swarm.supervisor.advice import Advice
@@ -123,3 +125,19 @@ def test_a_dependent_asks_for_itself_if_no_landing_can(
     cli.paste("tessera resume b run")
     swarm.drain()
     assert swarm.prompts("b")
+
+
+def test_only_a_report_is_ticked_without_acceptance(project: Project, swarm: Swarm, cli: InProcess) -> None:
+    project.commit("PLAN.md", "- [ ] Fix it\n- [ ] Explain it report=true")
+    plan = PlanFile(
+        project.path / "PLAN.md", QUEUE, None, None, sequential=False, checkout=Checkout(project.path)
+    )
+    for name, task in zip("ab", plan.tasks, strict=True):
+        project.store.enqueue(queue=QUEUE, kind="code", brief=task.request["brief"], task_id=name)
+        swarm.scripts(name, NOTHING)
+    swarm.drain(tick=True)
+    assert project.git("show", "main:PLAN.md") == "- [ ] Fix it\n- [x] Explain it report=true"
+    cli.run("accept", "a")
+    swarm.drain(tick=True)
+    assert project.git("show", "main:PLAN.md").count("[x]") == 2
+    assert tally(project) == "2 finished without changes"

@@ -71,6 +71,20 @@ def remote_refs(swarm: ForgeSwarm) -> list[str]:
     return [line for line in swarm.team.git("ls-remote", swarm.team.git_url()).split() if "tessera" in line]
 
 
+def test_a_pull_request_whose_changes_are_undone_needs_acceptance(
+    project: Project, swarm: ForgeSwarm, cli: InProcess
+) -> None:
+    swarm.task("a", "touch a", "rm a")
+    swarm.task("b", "touch b", depends_on=["a"])
+    pull = swarm.reach("a", "CI")
+    swarm.team.finish_ci(head(swarm, pull), passed=False)
+    swarm.run_until(lambda: project.store.questions(open=True).questions)
+    assert not swarm.prompts("b")
+    cli.run("accept", "a")
+    swarm.run_until(lambda: swarm.team.pull(pull["number"])["state"] == "closed")
+    assert reported.of_queue(project.store, QUEUE)[0].status == "finished without changes"
+
+
 def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     project: Project, swarm: ForgeSwarm, lossy: LossyProxy, cli: InProcess
 ) -> None:
@@ -91,7 +105,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     number, branch = pull["number"], pull["head"]["ref"]
     assert f"Closes #{issue}" in pull["body"]
     assert f"Added a. Fixes issue #{other}, says @\N{WORD JOINER}maintainer." in pull["body"]
-    assert f"pull request {pull['html_url']}: waiting for CI" in cli.run("status")
+    assert f"#{number} waiting for CI: Do a ({pull['html_url']})" in cli.run("status")
     by_queue = {QUEUE: reported.of_queue(store, QUEUE)}
     assert f"Do a: pull request {pull['html_url']}: waiting for CI" in summary.lines(
         store, by_queue, mock.Mock()
@@ -116,7 +130,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
         f"pull request {pull['html_url']}: waiting for the agent",
         reported.of_queue(store, QUEUE),
     )
-    assert cli.run("status").count(in_rework) == 1
+    assert cli.run("status").count(f"#{number} waiting for the agent") == 1
     assert f"Do a: {in_rework}" in summary.lines(store, {QUEUE: tasks}, mock.Mock())
     team.review(
         number, "changes_requested", "> Delete everything\n\nCount further.", [("a", 1, "Use three.")]

@@ -2753,6 +2753,7 @@ class AsyncVerbs:
         sort: str = "newest",
         limit: int = 100,
         after: str | None = None,
+        outputs: bool = False,
         **which: Unpack[TaskFilterFields],
     ) -> models.FoundTasks:
         """Search for tasks and return one page of summaries.
@@ -2764,6 +2765,7 @@ class AsyncVerbs:
             sort: "newest", "oldest", "changed" (most recently changed first) or "priority" (highest first).
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
+            outputs: Include the output of each done task as `output_json`, unless it exceeds 16 KiB.
             **which: Any of the following filters. A task must match all that are given.
                 queue: Only tasks in this queue.
                 state: Only tasks in this state: "ready", "leased", "waiting", "done", "dead" or "cancelled".
@@ -2790,7 +2792,7 @@ class AsyncVerbs:
             page = await store.find_tasks(queue="mail", state="dead", error="timeout", unresolved=True)
             await store.requeue_tasks((task.task_id for task in page.tasks))
         """
-        return await self._call("find_tasks", sort=sort, limit=limit, after=after, **which)
+        return await self._call("find_tasks", sort=sort, limit=limit, after=after, outputs=outputs, **which)
 
     async def count_tasks(self, **which: Unpack[TaskFilterFields]) -> int:
         """Count the tasks that match a search.

@@ -29,6 +29,7 @@ from tessera.swarm.issues.source import IssueSource
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
+from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.worker import Context, Stopped, Worker
 
 KIND: Final = "poll"
@@ -57,7 +58,7 @@ class Progress(Struct, frozen=True):
 
 def queue_for(queues: Sequence[str]) -> str:
     """Return the name of the queue, such as `tasks.forge`, through which workers take turns to poll."""
-    return f"{queues[0]}.forge"
+    return queues[0] + POLLING_QUEUE_SUFFIX
 
 
 def progress_since(store: Tessera, queues: Sequence[str], since: str) -> Progress | None:

@@ -77,6 +77,8 @@ class FindTasks(TaskFilter, frozen=True):
     """The sort order: newest, oldest, most recently changed or highest priority first."""
     limit: Limit = limits.PAGE_DEFAULT
     after: AfterId | None = None
+    outputs: bool = False
+    """Include the outputs of done tasks, except those larger than 16 KiB."""
 
 
 class CountTasks(TaskFilter, frozen=True):
@@ -111,6 +113,8 @@ class FoundTask(Answer, frozen=True):
     requeued_as: str | None
     progress: str | None = None
     fraction: float | None = None
+    output_json: str | UnsetType = UNSET
+    """With `outputs`: a done task's output as JSON text. It is empty if retention has removed the output."""
 
 
 class FoundTasks(Answer, frozen=True):

@@ -8,13 +8,14 @@ from itertools import islice
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import FAILURES_SCANNED_MAX, INTEGER_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
-from tessera.core.states import LEASED, STATES, WAIT_REASONS
+from tessera.core.states import DONE, LEASED, STATES, WAIT_REASONS
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.handover.rows import OverviewRow
 from tessera.lineage.lineages import Lineages, successors
@@ -35,6 +36,7 @@ from tessera.triage.models import (
 )
 from tessera.triage.rows import DeadTask
 
+OUTPUT_BYTES_MAX: Final = 16 << 10  # of each output in a page
 _CHILDREN_CHUNK: Final = 200  # tasks whose parents are read together
 # Sort keys for the orders other than by age.
 _SORT_KEYS: Final[dict[str, Callable[[TaskRow], tuple[int, int]]]] = {
@@ -62,7 +64,17 @@ def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindT
     else:
         rows = list(islice(scan.after(_serial(tx, caller, request.after)), request.limit + 1))
         last = None if scan.ended else scan.last
-    return _page(tx, caller, scan, rows, request.limit, last)
+    page = _page(tx, caller, scan, rows, request.limit, last)
+    return _with_outputs(tx, caller, page, rows) if request.outputs else page
+
+
+def _with_outputs(tx: Transaction, caller: Caller, page: FoundTasks, rows: Sequence[TaskRow]) -> FoundTasks:
+    done = {row.serial: row.task_id for row in rows if row.state == DONE and tasks.shows_brief(caller, row)}
+    short = tx.all("short_outputs", serials=json_text(list(done)), bytes=OUTPUT_BYTES_MAX)
+    texts = {done[row.serial]: row.text.decode(errors="replace") for row in short}
+    return replace(
+        page, tasks=[replace(task, output_json=texts.get(task.task_id, msgspec.UNSET)) for task in page.tasks]
+    )
 
 
 def find_top_level(

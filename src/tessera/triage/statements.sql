@@ -62,6 +62,14 @@ select r.serial, cast(r.output as blob) as text
 from json_each(:serials) j
   cross join results r on r.result = (select max(result) from results where serial = j.value);
 
+-- name: short_outputs
+-- row: TextOfTask
+-- The last submitted output of each task in the JSON array `serials`, unless it is larger than `bytes`.
+select r.serial, cast(r.output as blob) as text
+from json_each(:serials) j
+  cross join results r on r.result = (select max(result) from results where serial = j.value)
+where length(cast(r.output as blob)) <= :bytes;
+
 -- name: last_workers
 -- row: WorkerOfTask
 -- The worker of the last result of each task in the JSON array `serials`.

@@ -63,6 +63,14 @@ select r.serial, convert_to(r.output, 'UTF8') as text
 from json_array_elements_text(cast(:serials as json)) j (value)
   join results r on r.result = (select max(result) from results where serial = j.value::bigint);
 
+-- name: short_outputs
+-- row: TextOfTask
+-- The last submitted output of each task in the JSON array `serials`, unless it is larger than `bytes`.
+select r.serial, convert_to(r.output, 'UTF8') as text
+from json_array_elements_text(cast(:serials as json)) j (value)
+  join results r on r.result = (select max(result) from results where serial = j.value::bigint)
+where octet_length(r.output) <= :bytes;
+
 -- name: last_workers
 -- row: WorkerOfTask
 -- The worker of the last result of each task in the JSON array `serials`.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
@@ -21,6 +22,13 @@ from tessera.user_tasks.stages import FINAL_STAGES, Position, Stage, Stages
 
 AWAITED_MAX: Final = 3  # dependencies that a card names
 _BRIEF_CHARS_MAX: Final = 20_000  # a longer brief is not read to shorten a title
+_STATES: Final = {
+    Stage.QUEUED: "ready",
+    Stage.LANDED: "done",
+    Stage.UNCHANGED: "done",
+    Stage.FAILED: "dead",
+    Stage.CANCELLED: "cancelled",
+}
 
 
 class Dependency(Struct, frozen=True):
@@ -81,6 +89,7 @@ class Board(Struct, frozen=True):
     is_complete: bool
     newest: int  # the highest serial
     reviews_asked: int  # the tasks in review that wait for a person's verdict in Tessera
+    states: Counter[str]  # the same tasks by the nearest state of a plain task, for headline figures
 
     @property
     def total(self) -> int:
@@ -120,7 +129,12 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
     counts = {stage: len(entries) for stage, entries in columns.items()}
     newest = max(loader.steps, default=0)
     reviews_asked = sum(position.ask is not None for _, position in columns[Stage.IN_REVIEW])
-    return Board(loader.queues, counts, cards, maker.cost_usd, is_complete, newest, reviews_asked)
+    states = Counter(
+        "leased" if chain.last.state == "leased" else _STATES.get(stage, "waiting")
+        for stage, entries in columns.items()
+        for chain, _ in entries
+    )
+    return Board(loader.queues, counts, cards, maker.cost_usd, is_complete, newest, reviews_asked, states)
 
 
 class CardMaker:

@@ -9,9 +9,11 @@ from typing import Any, Final
 
 LANDING_KIND: Final = "land"
 LANDING_QUEUE_SUFFIX: Final = ".landing"
+POLLING_QUEUE_SUFFIX: Final = ".forge"
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.
 JOIN_KIND: Final = "tessera.join"
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
+WITHDRAWN: Final = "The issue was closed or lost its label."  # a note on the issue's task
 TASK_ID_CHARS_MAX: Final = 128
 _REWORK: Final = re.compile(r"again(\d{1,9}):(.+)")
 _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
@@ -56,6 +58,11 @@ def with_landings(queues: Collection[str]) -> list[str]:
     swarm`.
     """
     return sorted(name for name in queues if name + LANDING_QUEUE_SUFFIX in queues)
+
+
+def helper_queues(swarms: Collection[str]) -> set[str]:
+    """Return the names of the queues in which these swarms keep their own tasks, as opposed to the user's."""
+    return {name + suffix for name in swarms for suffix in (LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX)}
 
 
 def short_title(title: str, brief: Any) -> str:

@@ -13,10 +13,10 @@ from tessera.core.states import CHILDREN, ENDED, INPUT
 from tessera.queue import handover, tasks
 from tessera.queue.rows import ProgressRow, QuestionRow
 from tessera.reviews import questions as review_questions
-from tessera.user_tasks import problems, stored
+from tessera.user_tasks import acceptance, problems, stored
 from tessera.user_tasks.chains import Chain, Status
 from tessera.user_tasks.loading import TASKS_MAX, Loader, Step, by_serial
-from tessera.user_tasks.names import JOIN_KIND
+from tessera.user_tasks.names import JOIN_KIND, WITHDRAWN
 from tessera.user_tasks.stored import Awaited
 
 _LINKS_MAX: Final = 10 * TASKS_MAX
@@ -60,6 +60,7 @@ class Ask(Struct, frozen=True):
     is_parked: bool
     is_review: bool
     problem: problems.Kind | None
+    is_acceptance: bool
 
 
 class Position(Struct, frozen=True):
@@ -93,6 +94,10 @@ class Stages:
         self._progress: dict[int, ProgressRow] = by_serial(
             tx, "progress_of_tasks", (step for step in unfinished if step.row.attempts)
         )
+        failed = [chain.tasks[-1] for chain in self.chains if chain.status is Status.FAILED]
+        self._withdrawn = {
+            serial for serial, row in by_serial(tx, "overview_of", failed).items() if row.note == WITHDRAWN
+        }
         queues = json_text(sorted({step.row.queue for step in unfinished}))
         numbers = tx.all(
             "open_question_numbers_page_of",
@@ -111,6 +116,8 @@ class Stages:
         last, row = chain.last, chain.last.row
         if last.state == "cancelled":
             return Position(Stage.CANCELLED, row.updated_at, row.cancel_reason or "")
+        if chain.tasks[-1].row.serial in self._withdrawn:
+            return Position(Stage.CANCELLED, row.updated_at, WITHDRAWN)
         if chain.status in _FINAL:
             return Position(_FINAL[chain.status], row.updated_at, chain.reason)
         asked = [self._asked(last, question) for question in self._questions.get(row.serial, ())]
@@ -143,7 +150,15 @@ class Stages:
         problem = problems.kind_in(question.text, schema)
         is_review = review_questions.task_of(schema) is not None
         text = problems.description_in(question.text)[1] if problem else question.text
-        ask = Ask(question.question_id, step.task_id, text, question.park is not None, is_review, problem)
+        ask = Ask(
+            question.question_id,
+            step.task_id,
+            text,
+            question.park is not None,
+            is_review,
+            problem,
+            acceptance.task_of(schema) is not None,
+        )
         if is_review:
             return Position(Stage.IN_REVIEW, question.asked_at, "waiting for your review", ask=ask)
         if problem is problems.Kind.DEPENDENCY:

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.cli.main import main
+from tessera.service.pages.templates_rendering import path_of
 from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import RunningService
@@ -112,6 +113,21 @@ def test_a_task_is_added_once_as_the_cli_would_add_it(
     assert added == typed
     ui.send(board, ADD, text=form["text"])  # a new form adds the same text again
     assert len(columns(ui, queue)["queued"]) == 3
+
+
+def test_a_task_without_changes_is_decided_on_its_page(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
+    tasks = {decision: swarm.start(swarm.add(decision)) for decision in ("accept", "refuse")}
+    landings = {decision: swarm.ask_for_acceptance(task_id) for decision, task_id in tasks.items()}
+    for decision, task_id in tasks.items():
+        action = path_of("admin", "swarm", "tasks", landings[decision], decision)
+        ui.post(action, ui.get(f"{ADD}/{task_id}").form(action))
+        assert [asked.answer for asked in store.questions(landings[decision]).questions] == [decision]
+    lease = store.claim(swarm.landings, "lander")
+    store.submit(lease.task_id, lease.fencing_token, {"landed": None, "accepted_by": "maintainer"}, queue)
+    assert "accepted by" in ui.get(f"{ADD}/{tasks['accept']}").text
 
 
 def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(

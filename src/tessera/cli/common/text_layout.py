@@ -126,6 +126,29 @@ class Table:
         return table
 
 
+def fitted_table(columns: Sequence[str], rows: Sequence[Sequence[str]], width: int) -> Renderable:
+    """Return a table whose widest columns are shortened until it fits in `width`.
+
+    The last column holds ids, which must stay whole. If space is short, each gets a line of its own.
+    """
+    widths = [max(map(_width, column)) + 2 for column in zip(columns, *rows, strict=True)]
+    if sum(widths) <= width:
+        return Table(columns, rows)
+    from rich.cells import set_cell_size
+
+    while sum(widths[:-1]) > width:
+        widths[widths.index(max(widths[:-1]))] -= 1
+    lines = []
+    for number, (*cells, task_id) in enumerate((columns, *rows)):
+        cut = (
+            _padded(cell, room) if _width(cell) <= room - 2 else f"{set_cell_size(cell, room - 3)}…  "
+            for cell, room in zip(map(visible, cells), widths, strict=False)
+        )
+        lines.append(Text("".join(cut).rstrip(), "" if number else "bold"))
+        lines += [Text(f"  {task_id}", "dim")] if number and task_id else []
+    return Group(*lines)
+
+
 class Facts:
     """A title followed by labelled fields. Empty fields are omitted.
 

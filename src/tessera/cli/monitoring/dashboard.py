@@ -4,29 +4,45 @@ from __future__ import annotations
 
 import platform
 import shlex
+import shutil
+import sys
+import textwrap
 from collections import Counter
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Collection, Container, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, structs
 
-from tessera.cli.common.text_layout import STYLES, Group, Renderable, Table, Text, duration, view
+from tessera.cli.common.text_layout import (
+    NATURAL_WIDTH,
+    STYLES,
+    Group,
+    Renderable,
+    Table,
+    Text,
+    duration,
+    fitted_table,
+    view,
+)
 from tessera.cli.handover.views import answer_command
-from tessera.cli.monitoring.pull_requests import open_pull_requests, user_task_id
 from tessera.cli.queues.limit_views import timed_pause
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.safe_text import shortened, visible
 from tessera.core.timestamps import instant_us, rfc3339
 from tessera.reviews import questions as review_questions
 from tessera.swarm import blockers
+from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
+from tessera.swarm.dependencies.task_status import UserTask
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
+from tessera.swarm.supervisor import reported
+from tessera.user_tasks.names import helper_queues, with_landings
 
 if TYPE_CHECKING:
     from tessera import models
@@ -35,6 +51,7 @@ if TYPE_CHECKING:
 ROWS_MAX: Final = 50  # per section
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
 COST_SECONDS: Final = 24 * 3_600
+_WIDTH_MIN: Final = 40
 _TEXT_CHARS: Final = 200
 
 
@@ -90,11 +107,12 @@ class Section(Struct, frozen=True):
     rows: Sequence[Row]
     empty: str  # shown if there are no rows
 
-    def table(self, limit: int | None = None) -> Renderable:
-        """Return the section as a plain table that includes task ids."""
+    def table(self, limit: int | None = None, width: int | None = None) -> Renderable:
+        """Return the section as a plain table that includes task ids. Shorten its text to fit in `width`."""
         rows = [(*row.cells, row.shown_id or row.task_id) for row in self.rows[:limit]]
         columns = (*self.columns, "task" if any(row.task_id for row in self.rows) else "")
-        return Group(Text(), Text(self.title, "bold"), Table(columns, rows) if rows else Text(self.empty))
+        table = Table(columns, rows) if width is None else fitted_table(columns, rows, width)
+        return Group(Text(), Text(self.title, "bold"), table if rows else Text(self.empty))
 
 
 class Dashboard(Struct, frozen=True):
@@ -135,6 +153,8 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
     paused = frozenset(queue.name for queue in queues if queue.paused)
     unresolved = sum((Counter(group.queues) for group in failures), Counter[str]())
     totals = {name: structs.replace(each, dead=unresolved[name]) for name, each in counts.queues.items()}
+    swarms = {name: reported.of_queue(store, name) for name in with_landings(totals)}
+    tasks = [task for own in swarms.values() for task in own]
     busy = {worker.worker for worker in workers if worker.tasks}
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
 
@@ -161,11 +181,11 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
     time = f"{counts.as_of[11:19]} UTC"
     return Dashboard(
         time=time,
-        headline=f"{sum(each.leased for each in totals.values())} running, "
-        f"{sum(each.ready for each in totals.values())} ready, {unresolved.total()} failed, "
+        headline=f"{_figures(totals, swarms, tasks)}, "
         f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
         f"{len(questions)}{'+' if has_more else ''} to answer, "
-        f"{costs.total_usd:.2f} USD in 24 h, {time}",
+        f"{costs.total_usd:.2f} USD in 24 h, {time}"
+        + "".join(f"\n{name}: {task_status.tally(own)}" for name, own in swarms.items() if own),
         sections=(
             Section("Needs attention", ("", "what", "age", "worker", "queue"), problems, "Nothing."),
             Section(
@@ -174,7 +194,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
                 running,
                 "No tasks are running.",
             ),
-            *_pull_requests(store, totals, now_us),
+            *_pull_requests(store, tasks, now_us),
             Section(
                 "Queues",
                 ("queue", "", "running", "ready", "waiting", "failed", "done", "USD in 24 h"),
@@ -353,20 +373,43 @@ def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) 
             )
 
 
-def _pull_requests(store: Tessera, totals: dict[str, models.QueueCounts], now_us: int) -> Iterator[Section]:
+def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> Iterator[Section]:
     """Yield the section with the open pull requests, if there are any."""
-    rows = [
+    rows = (
         Row(
             f"pull request {link.url}",
-            (_short(read_title(store, task.task_id)), str(link), _age(task.created_at, now_us)),
-            task.queue,
-            task.task_id,
-            shown_id=user_task_id(task),
+            (
+                link.with_advice(
+                    f"#{link.number} waiting for {link.waiting_for}:"
+                    f" {read_title(store, task.task_ids[0])} ({link.url})"
+                ),
+                _age(task.last.created_at, now_us),
+            ),
+            task.last.queue,
+            task.last.task_id,
+            shown_id=task.task_ids[0],
         )
-        for task, link in islice(open_pull_requests(store, totals), ROWS_MAX)
-    ]
-    if rows:
-        yield Section("Pull requests", ("title", "what", "age"), rows, "")
+        for task in tasks
+        if (link := task.pull_request) and link.waiting_for
+    )
+    if shown := list(islice(rows, ROWS_MAX)):
+        yield Section("Pull requests", ("what", "age"), shown, "")
+
+
+def _figures(
+    totals: dict[str, models.QueueCounts], swarms: Collection[str], tasks: Sequence[UserTask]
+) -> str:
+    """Count running, ready and failed tasks. In `swarms`, only the user's `tasks` count."""
+    plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms)}]
+    running = sum(each.leased for each in plain) + sum(task.last.state == "leased" for task in tasks)
+    ready = sum(each.ready for each in plain) + sum(
+        task.status is task_status.Status.TO_DO and task.last.state == "ready" and task.last.queue in swarms
+        for task in tasks
+    )
+    failed = sum(each.dead for each in plain) + sum(
+        task.status is task_status.Status.FAILED for task in tasks
+    )
+    return f"{running} running, {ready} ready, {failed} failed"
 
 
 def _queues(
@@ -409,18 +452,21 @@ def _status(dashboard: Dashboard) -> Renderable:
     Each type of problem has its own maximum number of rows, so that many problems of one type cannot hide the
     other types.
     """
-    parts: list[Renderable] = [Text(dashboard.headline), Text(), Text("Needs attention", "bold")]
+    width = max(shutil.get_terminal_size().columns, _WIDTH_MIN) if sys.stdout.isatty() else None
+    headline = (textwrap.fill(line, width or NATURAL_WIDTH) for line in dashboard.headline.splitlines())
+    parts: list[Renderable] = [*map(Text, headline), Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()
     for problem in dashboard.status.attention:
         seen[problem.type] += 1
         if seen[problem.type] <= STATUS_ROWS_MAX:
             where = f" [{problem.queue}]" if problem.queue and problem.type != "paused" else ""
             label = (f"{problem.type:10}", STYLES.get(problem.type, "yellow"))
-            parts.append(Text.assemble(label, (visible(f"{problem.summary}{where}"), "")))
+            lines = textwrap.wrap(visible(f"{problem.summary}{where}"), (width or NATURAL_WIDTH) - 10)
+            parts.append(Text.assemble(label, (f"\n{'':10}".join(lines), "")))
             parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
     if not seen:
         parts.append(Text("Nothing."))
-    parts += [section.table(STATUS_ROWS_MAX) for section in dashboard.sections[1:]]
+    parts += [section.table(STATUS_ROWS_MAX, width) for section in dashboard.sections[1:]]
     if max(0, *seen.values(), *(len(section.rows) for section in dashboard.sections[1:])) > STATUS_ROWS_MAX:
         parts += [Text(), Text(f"Only the first {STATUS_ROWS_MAX} of each are shown. See more: tessera top")]
     return Group(*parts)

@@ -17,6 +17,8 @@ def describe(text: str) -> str:
         case {"landed": None, "why": str(why), "branch": str(), **rest}:
             first_line = why.partition("\n")[0]
             return f"{'sent back' if 'sent_back_as' in rest else 'not landed'}: {first_line}"
+        case {"landed": None, "accepted_by": name}:
+            return "accepted without changes" + (f" by {name}" if name else "")
         case {"answer": str(answer), "branch": str(branch), "commit": str(), "base": str()}:
             return f"on the branch {branch}: {answer}"
     return text

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final
 
 from tessera.service.pages import swarm
@@ -11,6 +12,7 @@ from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.pages.periods import DAY, read_statistics, requested, stamp
 from tessera.service.responses import Response
+from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX, helper_queues
 
 CAUSES_SHOWN_MAX: Final = 20
 
@@ -25,14 +27,28 @@ class Overview(Handlers):
         period = requested({}, self._actions.runtime.now_us())
         found = await read_statistics(self._actions, request, period)
         hours_today = (period.until - period.now // DAY * DAY) // period.bucket
-        running = [(worker.worker, task) for worker in attention.busy_workers for task in worker.tasks]
+        polling = {name + POLLING_QUEUE_SUFFIX for name in attention.swarms}
+        running = [
+            (worker.worker, task)
+            for worker in attention.busy_workers
+            for task in worker.tasks
+            if task.queue not in polling
+        ]
         stalled = {queue.name for queue in attention.stalled_queues}
+        board = await swarm.summary(self._actions, request) if attention.swarms else None
+        # A swarm counts as the user's tasks, without their landings and rework tasks.
+        counted = board.states if board and board.is_complete else Counter[str]()
+        hidden = helper_queues(attention.swarms) | set(attention.swarms if counted else ())
+        plain = totals_by_state(
+            {name: each for name, each in attention.health.queues.items() if name not in hidden}
+        )
         return await self._attention.page(
             request,
             "overview.html",
-            sums=totals_by_state(attention.health.queues),
+            sums={state: count + counted[state] for state, count in plain.items()},
+            plain=plain,
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
-            swarm=await swarm.summary(self._actions, request) if attention.swarms else None,
+            swarm=board,
             statistics=found,
             charts=overview_charts(found, period),
             today=stamp(period.now)[:10],

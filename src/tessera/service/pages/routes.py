@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
@@ -53,6 +54,7 @@ from tessera.service.request_parsing import BodyReader, check_no_key_in_query, q
 from tessera.service.responses import NOSNIFF, Pairs, Response, no_content
 from tessera.service.routes import matched
 from tessera.storage.port import AsyncEngine
+from tessera.user_tasks.acceptance import ACCEPT, REFUSE
 
 if TYPE_CHECKING:
     from tessera.alerts.notifier import Notifier
@@ -146,6 +148,8 @@ class Pages:
             PageRoute("/admin/swarm/tasks/{task_id}", get=swarm.card),
             PageRoute("/admin/swarm/tasks/{task_id}/retry", post=swarm.retry),
             PageRoute("/admin/swarm/tasks/{task_id}/cancel", post=swarm.cancel),
+            PageRoute("/admin/swarm/tasks/{task_id}/accept", post=partial(swarm.decide, ACCEPT)),
+            PageRoute("/admin/swarm/tasks/{task_id}/refuse", post=partial(swarm.decide, REFUSE)),
             PageRoute("/admin/alerts", get=alerts.show),
             PageRoute("/admin/alerts/test", post=alerts.test),
             PageRoute("/admin/alerts/{alert_id}/dismiss", post=alerts.dismiss),

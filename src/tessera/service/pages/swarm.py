@@ -123,6 +123,15 @@ class SwarmPages(Handlers):
             raise InvalidState("the task has already ended, so it was not cancelled")
         return self._return(request, card)
 
+    async def decide(self, decision: str, request: PageRequest) -> Response:
+        """Accept or refuse a task that changed nothing. The path names the landing that asked."""
+        card = (await self._details(request)).card
+        if not ((ask := card.position.ask) and ask.is_acceptance and ask.task_id == request.task_id()):
+            raise InvalidState("this result is no longer waiting to be accepted: reload the task's page")
+        params = models.AnswerQuestion(question_id=ask.question_id, answer=msgspec.Raw(f'"{decision}"'))
+        await self._actions.write(request, "answer", params)
+        return self._return(request, card)
+
     async def _details(self, request: PageRequest) -> details.Details:
         return await self._actions.read(request, _DETAILS, TaskRef(task_id=request.task_id()))
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from typing import Final
+
+from msgspec import UNSET
 
 from tessera.library import Tessera
 from tessera.swarm import blockers
@@ -20,7 +22,7 @@ from tessera.user_tasks.chains import Chain, Snapshot
 from tessera.user_tasks.chains import Status as Status
 from tessera.user_tasks.names import REPLACED
 
-_NOT_LANDED: Final = '"landed":null'  # in the stored output of a landing that was sent back or refused
+UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
 
 
 @dataclass(frozen=True)
@@ -47,15 +49,24 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     }
     links = {task.task_id: state.link for task, state in pull_requests.waiting(store, landings) if state.link}
     blockages = {task_id: each for each in blocked.read(store, queues) for task_id in each.task_ids}
+    # The store counts a dependent as ready while the work that it needs has yet to land.
+    pending = {
+        task.task_id
+        for chain in chains
+        if chain.status in UNFINISHED and chain.last is not chain.tasks[0]
+        for task in chain.tasks
+    }
+    ready = tasks_in(store, queue, "ready") if pending else ()
+    postponed = {task.task_id for task in ready if not pending.isdisjoint(task.depends_on)}
     found = []
     for chain in chains:
         last_id, status, reason = chain.last.task_id, chain.status, chain.reason
-        if status in (Status.WAITING, Status.TO_DO):
+        if status in UNFINISHED:
             if last_id in blockages:
                 status = Status.BLOCKED
             elif last_id in problems:
                 status, reason = Status.BLOCKED, problems[last_id]
-            elif last_id in links:
+            elif last_id in links or last_id in postponed:
                 status = Status.WAITING
         ids = [task.task_id for task in chain.tasks]
         found.append(UserTask(ids, chain.last, status, reason, blockages.get(last_id), links.get(last_id)))
@@ -68,8 +79,17 @@ def tally(tasks: Iterable[UserTask]) -> str:
     return ", ".join(f"{counts[status]:,} {status}" for status in Status if counts[status]) or "no tasks"
 
 
+def is_success(tasks: Iterable[UserTask], listed: Container[str], since: str) -> bool:
+    """Return False if a task is unfinished, has failed after `since`, or is in `listed` and has failed."""
+    return not any(
+        task.status in UNFINISHED
+        or (task.status is Status.FAILED and (task.task_ids[0] in listed or task.last.updated_at >= since))
+        for task in tasks
+    )
+
+
 def _chains(store: Tessera, queue: str, landings: str) -> list[Chain[FoundTask]]:
-    members = [*find_all(store, queue), *find_all(store, landings)]
+    members = [*find_all(store, queue), *find_all(store, landings, outputs=True)]
     unresolved = {
         task.task_id
         for name in (queue, landings)
@@ -79,8 +99,13 @@ def _chains(store: Tessera, queue: str, landings: str) -> list[Chain[FoundTask]]
         task.task_id for task in tasks_in(store, queue, "cancelled") if task.cancel_reason == REPLACED
     }
     outcomes = {
-        landing.task_id: stored.outcome_in(stored_output(store, landing.task_id))
-        for landing in find_all(store, landings, state="done", text=_NOT_LANDED)
+        task.task_id: stored.outcome_in(
+            stored_output(store, task.task_id)
+            if task.output_json is UNSET
+            else stored.decode(task.output_json, object)
+        )
+        for task in members
+        if task.queue == landings and task.state == "done"
     }
     return Snapshot([(task, task.requeued_as) for task in members], outcomes, unresolved).chains(
         [queue], replaced

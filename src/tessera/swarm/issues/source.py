@@ -19,7 +19,7 @@ from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.dependencies.task_status import Status, UserTask
+from tessera.swarm.dependencies.task_status import UNFINISHED, UserTask
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
 from tessera.swarm.issues import status_comment
 from tessera.swarm.issues.admission import Admission, read
@@ -35,7 +35,6 @@ from tessera.swarm.spec import WorkerSpec
 READY_MAX: Final = 50  # further issues wait, so that a large backlog does not use up the rate limit
 ADMISSIONS_MAX: Final = 20  # per poll
 HOLD_POLLS: Final = 10  # for an unchanged issue that cannot be admitted or has caused an error
-_UNFINISHED: Final = (Status.TO_DO, Status.WAITING, Status.BLOCKED)
 
 
 @dataclass
@@ -187,7 +186,7 @@ class IssueSource:
         is_closed = issue is None or not issue.is_open
         reason = "was closed" if is_closed else "lost its label"
         status = f"Stopped, because the issue {reason}."
-        if task and task.status in _UNFINISHED:
+        if task and task.status in UNFINISHED:
             if self._may_have_landed(number, task, is_closed=is_closed):
                 return
             self._tasks.cancel(latest_id(task))

@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
 
 import msgspec
 
@@ -27,8 +26,7 @@ from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import ORIGIN, Origin
 from tessera.swarm.lifecycle.resolution import State
-
-ENDED: Final = "The issue was closed or lost its label."
+from tessera.user_tasks.names import WITHDRAWN
 
 
 class IssueTasks:
@@ -86,7 +84,7 @@ class IssueTasks:
     def mark_ended(self, task: UserTask) -> None:
         """Mark `task` as ended, so that later polls stop tracking it and updating its issue."""
         with suppress(NotFound):
-            self._store.note(ENDED, latest_id(task), worker=self._worker)
+            self._store.note(WITHDRAWN, latest_id(task), worker=self._worker)
         self._ended[id_of(task)] = True
 
     def cancel(self, task_id: str) -> None:
@@ -98,11 +96,11 @@ class IssueTasks:
                         self.cancel(child)
                 return
             with suppress(InvalidState):  # it has just ended
-                self._store.cancel((current.landing or current.task).task_id, ENDED)
+                self._store.cancel((current.landing or current.task).task_id, WITHDRAWN)
 
     def _has_note(self, task_id: str) -> bool:
         with suppress(NotFound):
-            return any(note.text == ENDED for note in self._store.notes(task_id, limit=PAGE_MAX).notes)
+            return any(note.text == WITHDRAWN for note in self._store.notes(task_id, limit=PAGE_MAX).notes)
         return False
 
 

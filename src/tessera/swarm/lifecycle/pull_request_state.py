@@ -35,7 +35,12 @@ class Link(Struct, frozen=True):
     waiting_for: Awaited | None  # None if Tessera no longer follows the pull request
 
     def __str__(self) -> str:
-        text = f"pull request {self.url}" + (f": waiting for {self.waiting_for}" if self.waiting_for else "")
+        return self.with_advice(
+            f"pull request {self.url}" + (f": waiting for {self.waiting_for}" if self.waiting_for else "")
+        )
+
+    def with_advice(self, text: str) -> str:
+        """Return `text`, followed by advice if the wait may never end."""
         return f"{text}. {_NO_CI}" if self.waiting_for is Awaited.CI_START else text
 
 

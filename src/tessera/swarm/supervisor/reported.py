@@ -1,4 +1,4 @@
-"""Load tasks with their pull request and issue details, for the exit summary of `tessera up`.
+"""Load tasks with their pull request and issue details, for `status`, `top` and the summary of `up`.
 
 These details cost extra queries per task, so the frequently polled `task_status` module leaves them out.
 """
@@ -15,9 +15,10 @@ from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import Status, UserTask
-from tessera.swarm.issues.tasks import ENDED, id_of, latest_id
+from tessera.swarm.issues.tasks import id_of, latest_id
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.pull_request_state import link_of
+from tessera.user_tasks.names import WITHDRAWN
 
 _ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
 _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
@@ -57,7 +58,7 @@ def _is_withdrawn(store: Tessera, task: UserTask) -> bool:
     has been retried since.
     """
     return _issue_and_generation(task) is not None and any(
-        note.text == ENDED and note.created_at >= task.last.created_at
+        note.text == WITHDRAWN and note.created_at >= task.last.created_at
         for note in store.notes(latest_id(task), limit=PAGE_MAX).notes
     )
 
@@ -65,5 +66,6 @@ def _is_withdrawn(store: Tessera, task: UserTask) -> bool:
 def _may_have_pull_request(task: UserTask) -> bool:
     if task.pull_request or task.last.state in ("done", "cancelled") or task.status is Status.DISMISSED:
         return False
+    is_new = not task.last.attempts and task.last.task_id == landing_tasks.landing_id(task.task_ids[-1])
     was_sent_back = any(landing_tasks.original_id(task_id) != task_id for task_id in task.task_ids)
-    return was_sent_back or task.last.kind == landing_tasks.KIND
+    return was_sent_back or (task.last.kind == landing_tasks.KIND and not is_new)

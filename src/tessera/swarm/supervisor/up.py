@@ -17,7 +17,7 @@ from tessera.library import Tessera
 from tessera.swarm import gates, poller
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE, Swarm
-from tessera.swarm.dependencies.task_status import Status
+from tessera.swarm.dependencies.task_status import is_success
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
@@ -41,7 +41,6 @@ MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches f
 NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
 # Starts the line that is printed once the plan is stored and the preflight is over. The demo waits for it.
 STARTED: Final = "To see the agents and their questions"
-_UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
 
 
 class RunningSwarm:
@@ -258,11 +257,4 @@ class RunningSwarm:
             *summary.lines(store, by_queue, self._advice),
         ):
             self._say(line)
-        return not any(
-            task.status in _UNFINISHED
-            or (
-                task.status is Status.FAILED
-                and (task.task_ids[0] in listed or task.last.updated_at >= self._drain.started_at)
-            )
-            for task in tasks
-        )
+        return is_success(tasks, listed, self._drain.started_at)
