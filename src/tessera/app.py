@@ -6,7 +6,6 @@ This is the only module that chooses a storage engine and a runtime (the source 
 from __future__ import annotations
 
 import os
-import pwd
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from functools import cache
@@ -36,6 +35,7 @@ from tessera.core.store_urls import (
     path_of,
     resolve_store_url,
 )
+from tessera.core.user_name import user_name
 from tessera.core.worktree_owner import is_agents_process
 from tessera.library import Tessera
 from tessera.lite.configured_log import lazy_log, open_local_log, open_log
@@ -383,11 +383,7 @@ class LocalTransport:
         `channel` is the interface in use, such as "cli". For the OS user ana, the name is then "ana (cli)". A
         store that was opened with an API key ignores this name.
         """
-        try:
-            user = pwd.getpwuid(os.getuid()).pw_name
-        except KeyError:
-            user = f"user {os.getuid()}"
-        self._owner = structs.replace(self._owner, name=f"{user} ({channel})")
+        self._owner = structs.replace(self._owner, name=f"{user_name()} ({channel})")
 
     def sign_in_token(self, recipient: sign_in_links.Recipient) -> str:
         """Create the token of a sign-in link for the web UI.

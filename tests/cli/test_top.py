@@ -309,3 +309,15 @@ def test_a_review_is_read_commented_on_and_decided(store: Tessera, url: str, sta
         "comments": [{"file": "src/parser.py", "line": -11, "text": "Keep it."}],
     }
     assert terminal.end() == 0
+
+
+def test_a_message_is_sent_to_the_selected_agent(swarm: Tessera, url: str, start_top) -> None:
+    swarm.define_queue("code.landing")
+    terminal = start_top(url)
+    terminal.until("m message")
+    terminal.press("m")
+    terminal.until("Your message")
+    terminal.press("Use tabs.\n")
+    terminal.until("Sent.")
+    (note,) = swarm.notes("good").notes
+    assert (note.text, str(note.worker).endswith("(person)")) == ("Use tabs.", True)

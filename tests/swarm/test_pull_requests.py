@@ -610,3 +610,14 @@ def test_missing_ci_is_reported_early(
     swarm.reach("a", "CI to start")
     for text in (cli.run("status"), swarm.messages[-1]):
         assert "No job has started. If the repository has no CI, set ci = false" in " ".join(text.split())
+
+
+def test_a_merged_task_is_redone_in_a_new_pull_request(swarm: ForgeSwarm, cli: InProcess) -> None:
+    swarm.rules = {"merge": True}
+    swarm.task("a", "echo 1 > one", "echo 2 > two")
+    first = swarm.reach("a", "CI")
+    assert "has a pull request" in cli.run("redo", "a", "Add two.", code=1)
+    accept(swarm, first)
+    swarm.run_until(lambda: swarm.status("a") == "landed")
+    cli.run("redo", "a", "Add two.")
+    assert swarm.reach("a", "CI", rounds=2)["number"] != first["number"]

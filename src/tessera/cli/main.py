@@ -60,6 +60,9 @@ COMMANDS: Final[Headings] = {
         "up": ("workers.swarm", "Start and supervise the agents in `swarm.toml`."),
         "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a running agent, or reopen a task's conversation."),
+        "tell": ("workers.steering", "Send a message to the agent that works on a task."),
+        "redo": ("workers.steering", "Have an agent do a finished task again, with your comment."),
+        "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
         "review": ("review.commands", "Review agents' branches: approve, reject or request changes."),
         "accept": ("review.commands", "Accept a coding task that changed nothing."),
         "signing-key": (
@@ -138,12 +141,13 @@ FRONT_PAGE: Final = (
     "pause QUEUE",
     "costs [--day yesterday]",
 )
-# Words from other tools, and the command to suggest for each.
+# Words from other tools, and the commands to suggest for each.
 SYNONYMS: Final = {
     "add": "enqueue", "create": "queues define", "dead": "failures", "delete": "cancel", "dlq": "failures",
     "errors": "failures", "failed": "failures", "history": "logs", "info": "status", "kill": "cancel",
     "ls": "tasks list", "ps": "status", "rerun": "retry", "run": "work", "start": "up", "statistics": "stats",
     "stop": "down", "tail": "logs", "ui": "serve", "usage": "costs", "watch": "top", "login": "sign-in",
+    "revert": "redo", "steer": "tell", "undo": "redo|tasks undo",
 }  # fmt: skip
 # The next step for errors whose messages only describe the fault.
 ADVICE: Final = {
@@ -219,7 +223,7 @@ class Commands(Table):
         from difflib import get_close_matches
 
         if word in SYNONYMS:
-            return [SYNONYMS[word]]
+            return SYNONYMS[word].split("|")
         if f"{word}s" in self.rows:
             return [f"{word}s"]
         groups = ((name, self.get_command(ctx, name)) for name in self.rows)

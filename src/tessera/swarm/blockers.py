@@ -93,9 +93,13 @@ def was_answered(context: Context, kind: Kind) -> bool:
 def open_questions(store: Tessera, queue: str) -> list[Question]:
     """Return the unresolved problems that block tasks in `queue`. Each is stored as a question.
 
-    Failed dependencies are not included.
+    Failed dependencies and idle agents are not included.
     """
-    return [each for each in all_open_questions(store, queue) if kind_of(each) not in (None, Kind.DEPENDENCY)]
+    return [
+        each
+        for each in all_open_questions(store, queue)
+        if kind_of(each) not in (None, Kind.DEPENDENCY, Kind.IDLE)
+    ]
 
 
 def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:

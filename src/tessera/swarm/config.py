@@ -79,6 +79,9 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
             Default: the program's choice.
         fallback: Other programs or models to try. Each retry of a task uses the next entry. Once the list
             runs out, retries keep using the last entry. Live sessions have no fallback.
+        idle_seconds: After this long without output, an agent is listed under "Needs attention".
+        timeout_seconds: The time limit for one attempt at a task, without waits for a person. At the limit,
+            the agent is stopped and the attempt fails. Default: no limit.
     """
 
     program: NonBlank | None = None
@@ -97,6 +100,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
     account: Account | None = None
     model: NonBlank | None = None
     fallback: tuple[Fallback, ...] = ()
+    idle_seconds: PositiveFloat = 300
+    timeout_seconds: PositiveFloat | None = None
 
     def __post_init__(self) -> None:
         if (self.program is None) == (self.command is None):

@@ -5,8 +5,10 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Collection
+from enum import StrEnum
 from typing import Any, Final
 
+RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 LANDING_KIND: Final = "land"
 LANDING_QUEUE_SUFFIX: Final = ".landing"
 POLLING_QUEUE_SUFFIX: Final = ".forge"
@@ -40,6 +42,19 @@ def next_round_id(task_id: str) -> str:
     """Return the id of the rework task that follows `task_id`."""
     number, first = round_of(task_id)
     return derived_id(f"again{number + 1}", first)
+
+
+class Cause(StrEnum):
+    """The source of a request to change an agent's branch. Each source has its own retry limit."""
+
+    GATES = "gates"
+    MERGE_QUEUE = "merge-queue"
+    PERSON = "person"
+    PULL_REQUEST = "pull-request"
+    REVIEWER = "reviewer"
+    REDO = "redo"
+    TAKE_OVER = "take-over"  # the round waits while a person works on the branch
+    HAND_BACK = "hand-back"  # the round submits that person's branch
 
 
 def original_id(task_id: str) -> str:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Any, Final
 
+from tessera.core.limits import SECOND_US
+
 TAG: Final = "blocked:"
 ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."
 # Earlier releases identified these questions only by their text.
@@ -21,6 +23,7 @@ class Kind(StrEnum):
 
     CHECKOUT = "checkout"  # the user's uncommitted changes, rebase or diverged branch
     DEPENDENCY = "dependency"  # such a task is parked instead; see `tessera.swarm.dependencies`
+    IDLE = "idle"  # the agent still runs, but has been silent for as many seconds as the subject says
     PROGRAM = "program"  # the agent's program or command cannot start
     REMOTE = "remote"
     SETUP = "setup"  # the worktree, the setup command, a hook or the signer
@@ -51,6 +54,12 @@ def subject_in(schema: Any) -> str:
     t_123" gives "t_123".
     """
     return str(schema["$comment"]).partition(" ")[2]
+
+
+def idle_since(schema: Any, asked_us: int) -> int:
+    """Return when an idle agent was last active, given its question's answer `schema` and time."""
+    seconds = subject_in(schema)[:9]
+    return asked_us - (int(seconds) * SECOND_US if seconds.isdecimal() else 0)
 
 
 def description_in(text: str) -> tuple[str, str]:

@@ -161,6 +161,9 @@ class Stages:
         )
         if is_review:
             return Position(Stage.IN_REVIEW, question.asked_at, "waiting for your review", ask=ask)
+        if problem is problems.Kind.IDLE:
+            since = problems.idle_since(schema, question.asked_at)
+            return Position(Stage.NEEDS_YOU, since, "Idle: no output from its agent", ask=ask)
         if problem is problems.Kind.DEPENDENCY:
             failed = self._chain_of.get(problems.subject_in(schema))
             note = "" if failed else "Needs a task that has failed"

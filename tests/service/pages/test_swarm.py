@@ -157,3 +157,24 @@ def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
     assert "javascript:" not in ui.http.get(f"{ADD}/{failed}").text + ui.http.get("/admin/swarm").text
     assert act(failed, "cancel") == {"cancelled": 2}
     assert act(failed, "retry") == {"checking": 1, "cancelled": 1}
+
+
+def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
+    task_id = swarm.start(swarm.add("Indent it"))
+    path, task_page = f"{ADD}/{task_id}", f"/admin/tasks/{task_id}"
+    token = store.task(task_id).fencing_token
+    store.ask(task_id, token, "No output", answer_schema={"$comment": "blocked:idle 600"})
+    assert "10 min" in columns(ui, queue)["needs-you"][0]
+    form = ui.get(path).form(f"{path}/tell") | {"text": "Use <tabs>."}
+    ui.post(f"{path}/tell", form)
+    ui.post(f"{task_page}/note", form | {"text": "And sort it."})
+    assert re.search(r"\(person\).*Use <tabs>\..*And sort it", ui.get(path).text, re.DOTALL)
+
+    swarm.land(task_id)
+    assert "tessera redo" in ui.post(f"{path}/tell", form, 409).text
+    ui.send(path, f"{path}/redo", text="Use spaces.")
+    assert "Use spaces." in str(store.task(f"again1:{task_id}").brief)
+    assert list(columns(ui, queue)) == ["queued"]

@@ -159,6 +159,23 @@ class LiveScenes:
             swarm.home.run("tessera", "wake", "send", "api", "-m", "For the repository")
             swarm.until(lambda: swarm.home.model.times_seen("For the repository"), "the wake to arrive")
 
+    def test_a_message_reaches_a_busy_session(self, swarm: Swarm) -> None:
+        model, sent = swarm.home.model, threading.Event()
+
+        def script() -> Steps:
+            assert sent.wait(600)
+            yield swarm.write("steered.txt")
+            yield Say("Wrote it.\nDONE")
+
+        model.script = say("I used tabs.\nDONE")
+        swarm.task("steered", script)
+        swarm.until(lambda: model.times_seen("Do steered"), "the task to start")
+        swarm.home.run("tessera", "tell", "steered", "Indent with tabs.")
+        swarm.until(lambda: "Indent with tabs." in str(swarm.store.transcript("steered")), "the delivery")
+        sent.set()
+        swarm.until((swarm.home.project / "steered.txt").exists, "the branch to land")
+        assert "Indent with tabs." in str(model.turns[-1].document)
+
     def test_a_user_works_in_the_session(self, swarm: Swarm) -> None:
         """A user's uncommitted changes in the worktree hold back tasks.
 

@@ -1,6 +1,6 @@
 """Parse the answer to a question from a command-line argument.
 
-An answer is JSON. If the question offers fixed choices, a choice may also be typed without JSON's quotes:
+An answer is JSON. Free text and fixed choices may also be typed without JSON's quotes:
 `allow` instead of `'"allow"'`.
 """
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 class _Word:
     """An answer that was typed as an unquoted word, such as `allow`, and so is not valid JSON.
 
-    `error` is the JSON parse error. It is raised later if the word is not among the question's choices.
+    `error` is the JSON parse error. It is raised later if the question does not accept the text.
     """
 
     text: str
@@ -37,12 +37,12 @@ class _Answer(options.Document):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Parse `value` as JSON, or keep it as a `_Word` if it is unquoted text such as `allow`.
 
-        Invalid JSON that does not start with a letter raises `BadParameter`.
+        Invalid JSON that starts like a document or names a file raises `BadParameter`.
         """
         try:
             return super().convert(value, param, ctx)
         except click.BadParameter as error:
-            if not value[:1].isalpha():
+            if value in ("", "-") or value.lstrip().startswith(("{", "[", '"', "@")):
                 raise
             return _Word(value, error)
 
@@ -53,14 +53,14 @@ ANSWER: Final = _Answer()
 def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
     """Return the JSON value of an answer that was given on the command line.
 
-    An unquoted word, such as `allow`, becomes a string if one of `questions` offers that word as a choice (in
-    the `enum` of its answer schema). Any other unquoted word raises `BadParameter`.
+    Unquoted text becomes a string if one of `questions` takes free text, or offers that text as a choice (in
+    the `enum` of its answer schema). Any other unquoted text raises `BadParameter`.
     """
     if not isinstance(answer, _Word):
         return answer
     with suppress(TesseraError):
         for question in questions():
-            schema = question.answer_schema
-            if isinstance(schema, dict) and answer.text in schema.get("enum", ()):
+            schema = question.answer_schema if isinstance(question.answer_schema, dict) else {}
+            if answer.text in schema.get("enum", [answer.text]) and "string" in schema.get("type", "string"):
                 return answer.text
     raise answer.error

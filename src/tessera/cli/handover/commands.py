@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from tessera import models
 from tessera.cli.common import answers, options
+from tessera.core.errors import InvalidState
+from tessera.core.user_name import user_name
+from tessera.user_tasks import steering
+from tessera.user_tasks.rounds import Round
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -47,17 +52,25 @@ def notes() -> None:
 @click.option("--worker", metavar="NAME", help="The author's name. Optional for the lease holder.")
 @options.prints
 @options.takes_store
-def add(store: Tessera, emit: Any, text: str, **target: Any) -> None:
+def add(store: Tessera, emit: Any, text: str, task_id: str, queue: str | None, worker: str | None) -> None:
     """Add a note to a task or a queue.
 
     TEXT may be @FILE, or - for standard input. A worker receives a task's note when it claims that task, and
-    a queue's note when it claims any task in that queue.
+    a queue's note when it claims any task in that queue. Your note on a coding agent's task is delivered
+    immediately, as with `tessera tell`.
 
     \b
     Example:
       tessera notes add "Skip the vendored files." --queue review --worker ann
     """
-    emit(store.note(text, **target))
+    is_message = task_id and "TESSERA_TASK_ID" not in os.environ and steering.is_coding_task(store, task_id)
+    author = steering.author(worker or user_name()) if is_message else worker
+    emit(store.note(text, task_id, queue=queue, worker=author))
+    try:
+        if is_message:
+            options.hint(steering.delivery(Round.newest(store, task_id)))
+    except InvalidState as error:
+        click.echo(f"warning: {error.detail}", err=True)
 
 
 @notes.command("list")
@@ -123,12 +136,12 @@ def ask(store: Tessera, emit: Any, task_id: str, fencing_token: int, question: s
 def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str | None) -> None:
     """Answer a question.
 
-    ANSWER is JSON, @FILE, or - for standard input. If the question offers choices, such as allow, you can
-    type a choice without JSON quotes. A task that is parked (waiting for this answer) resumes.
+    ANSWER is JSON, @FILE, or - for standard input. Free text and choices, such as allow, need no JSON
+    quotes. A task that is parked (waiting for this answer) resumes.
 
     \b
     Example:
-      tessera questions answer q_0198c2 '"Apache-2.0"' --worker ann
+      tessera questions answer q_0198c2 Apache-2.0 --worker ann
     """
     answer = answers.resolve(answer, lambda: [store.question(question_id)])
     emit(store.answer(question_id, answer, worker=worker))

@@ -43,6 +43,7 @@ from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
 from tessera.swarm.supervisor import reported
 from tessera.user_tasks.names import helper_queues, with_landings
+from tessera.user_tasks.problems import idle_since
 
 if TYPE_CHECKING:
     from tessera import models
@@ -58,7 +59,7 @@ _TEXT_CHARS: Final = 200
 class Problem(Struct, frozen=True):
     """A problem that needs the user's attention, and the command to run for it."""
 
-    type: str  # question, review, blocked, dead, stalled, paused, session or killed
+    type: str  # question, review, blocked, idle, dead, stalled, paused, session or killed
     summary: str
     command: str
     queue: str | None = None
@@ -146,7 +147,12 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
     questions, blocked, has_more = _open_questions(store)
     has_parked = any(blockers.kind_of(each) is blockers.Kind.DEPENDENCY for each in blocked)
     blockages = (monitor or Monitor(store)).read() if has_parked else []
-    blocked = [each for each in blocked if blockers.kind_of(each) is not blockers.Kind.DEPENDENCY]
+    silent = [each for each in blocked if blockers.kind_of(each) is blockers.Kind.IDLE]
+    blocked = [
+        each
+        for each in blocked
+        if blockers.kind_of(each) not in (blockers.Kind.DEPENDENCY, blockers.Kind.IDLE)
+    ]
     blocked_count = len(blocked) + sum(len(each.task_ids) for each in blockages)
     failures, workers = store.failures(), store.workers()
     stalled = {name: health for name, health in store.health().queues.items() if health.stalled}
@@ -161,6 +167,7 @@ def read_dashboard(store: Tessera, root: Path | None = None, monitor: Monitor | 
     problems = [
         *_killed(root),
         *_questions(questions[:ROWS_MAX], now_us),
+        *(_idle(each, now_us) for each in silent[:ROWS_MAX]),
         *islice(_blocked(blocked, now_us), ROWS_MAX),
         *(_blocked_by_dependency(store, each, now_us) for each in blockages[:ROWS_MAX]),
         *_sessions(idle, waiting=True),
@@ -243,6 +250,15 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> R
         first.task_id,
         problem=Problem("blocked", text, command, first.queue, first.task_id, len(blockage.task_ids)),
     )
+
+
+def _idle(flag: models.Question, now_us: int) -> Row:
+    """Return the row of an agent that its worker has flagged as idle."""
+    text, task_id = _short(flag.question), flag.task_id
+    age = _age(rfc3339(idle_since(flag.answer_schema, instant_us(flag.asked_at))), now_us)
+    problem = Problem("idle", f"{text} (for {age})", f"tessera logs {task_id}", flag.queue, task_id)
+    cells = ("idle", text, age, flag.asked_by or "", flag.queue)
+    return Row(flag.question_id, cells, flag.queue, task_id, problem=problem)
 
 
 def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:

@@ -21,6 +21,7 @@ from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window, body
 from tessera.cli.review import lookup
 from tessera.cli.review.screen import ReviewScreen
+from tessera.cli.workers.steering import person
 from tessera.core.errors import TesseraError
 from tessera.core.exact_json import document
 from tessera.core.limits import PAGE_MAX, SECOND_US
@@ -31,6 +32,8 @@ from tessera.swarm.dependencies.blocked import Monitor
 from tessera.swarm.open_session import open_session
 from tessera.swarm.runners.agent_limits import approvals
 from tessera.triage.full_pages import full_page
+from tessera.user_tasks import steering
+from tessera.user_tasks.names import with_landings
 
 REFRESH_US: Final = 2 * SECOND_US  # between refreshes
 BACKOFF_FACTOR: Final = 5  # after a slow refresh, wait this many times its duration
@@ -93,6 +96,8 @@ class LiveView:
                     return self._review
                 if key == "a" and self._row.question_id:
                     return self._answer
+                if key == "m" and self._has_agent:
+                    return self._tell
                 if key == "o" and self._session:
                     return partial(open_session, self._store, self._root, self._session)
                 if key:
@@ -107,6 +112,14 @@ class LiveView:
         The value is a session name or a task id. It is empty if there is nothing to open.
         """
         return "" if self._root is None else self._row.session or self._row.task_id
+
+    @property
+    def _has_agent(self) -> bool:
+        """True if the selected row is a coding agent's task."""
+        row = self._row
+        return (
+            bool(row.task_id) and not row.dead and row.queue in with_landings(self._dashboard.status.queues)
+        )
 
     @property
     def _may_pause(self) -> bool:
@@ -218,9 +231,11 @@ class LiveView:
         self._message = screen.run()
         self._user_selected = not self._message
 
-    def _answer(self) -> None:
-        import readline  # noqa: F401 - `input` edits lines with it
+    def _tell(self) -> None:
+        if typed := _typed(f"Your message to the agent of {self._row.task_id} (leave empty to go back): "):
+            self._message = f"Sent. {steering.tell(self._store, self._row.task_id, typed, person())}"
 
+    def _answer(self) -> None:
         question_id = self._row.question_id
         question = self._store.question(question_id)
         text_layout.write(render.view(question))
@@ -230,12 +245,7 @@ class LiveView:
         expected = "yes or no" if is_boolean else "text or JSON"
         if isinstance(question.answer_schema, dict) and "enum" in question.answer_schema:
             expected = visible(", ".join(map(str, question.answer_schema["enum"])))
-        try:
-            typed = input(f"Your answer ({expected}; leave empty to go back): ").strip()
-        except (KeyboardInterrupt, EOFError):
-            click.echo()
-            typed = ""
-        if not typed:
+        if not (typed := _typed(f"Your answer ({expected}; leave empty to go back): ")):
             return
         try:
             answer = document(typed)
@@ -265,6 +275,7 @@ class LiveView:
             ("Up/Down", "choose" if self._details is None else "scroll"),
             ("Enter", opens if self._details is None else "back"),
             ("a", "answer" if row.question_id and not row.is_review else ""),
+            ("m", "message" if self._has_agent else ""),
             ("o", "open session" if self._session else ""),
             (
                 "r",
@@ -274,3 +285,14 @@ class LiveView:
             ("q", "quit"),
         )
         return "   ".join(f"{key} {label}" for key, label in keys if label)
+
+
+def _typed(prompt: str) -> str:
+    """Read a line from the user. Return an empty string if they cancel."""
+    import readline  # noqa: F401 - `input` edits lines with it
+
+    try:
+        return input(prompt).strip()
+    except (KeyboardInterrupt, EOFError):
+        click.echo()
+        return ""

@@ -1,4 +1,4 @@
-"""Name the command that works when a swarm's task is done, but its branch has not landed."""
+"""Name the command that works when a swarm's task is done, and so cannot be cancelled or retried."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ if TYPE_CHECKING:
 def next_step(store: Tessera, task_id: str, action: str) -> str | None:
     """Return advice for a done task that `action`, "cancel" or "requeue", has skipped.
 
-    Return None if the task has no unlanded work, or cannot be read.
+    Return None if the task is not a coding agent's, or cannot be read.
     """
     from tessera.swarm.lifecycle.resolution import State, resolve
     from tessera.user_tasks.names import LANDING_KIND
+    from tessera.user_tasks.steering import is_coding_task
 
     try:
         task = store.task(task_id, follow=True)
@@ -26,16 +27,16 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
         work = resolve(store, str(task.brief.get("task")) if is_landing else task_id)
     except TesseraError:  # the command reports its own result
         return None
-    if work is None or work.deciding is None or work.state in (State.LANDED, State.DONE):
+    if work is None or work.deciding is None:
         return None
+    redo = f'To have it done again: tessera redo {task_id} "COMMENT"'
+    if work.state in (State.LANDED, State.DONE):
+        return redo if action == "requeue" and is_coding_task(store, task_id) else None
     if work.state is not State.FAILED:
         cancel = f'tessera cancel {work.deciding.task_id} "not needed"'
         return f"The work of {task_id} has not landed yet. To withdraw it: {cancel}"
     if work.retry_id is None:
-        return (
-            f"The work of {task_id} was rejected, and will not land. To redo it, reword its title in the "
-            "plan and run `tessera up FILE`, or enqueue a new task"
-        )
+        return f"The work of {task_id} was rejected, and will not land. {redo}"
     if action == "cancel":
         return f"The work of {task_id} will not land unless you retry it"
     return f"The work of {task_id} did not land. To try again: tessera retry {work.retry_id}"

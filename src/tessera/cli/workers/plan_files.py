@@ -99,7 +99,7 @@ class PlanFile:
                 if has_stopped and (item := done.get(task.task_ids[0])):
                     counts.statuses[item] = storing.Status.FAILED
                     text = (
-                        "was rejected. To redo it, reword its title"
+                        f"was rejected. To redo it: {advice.command('redo', task.task_ids[0], 'COMMENT')}"
                         if task.last.state == "done"
                         else f"did not land. To try again: {advice.command('retry', task.last.task_id)}"
                     )

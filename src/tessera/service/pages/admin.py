@@ -15,16 +15,24 @@ from tessera.core.models import ListNames
 from tessera.queue.models import Cancel, QueueRef
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
+from tessera.service.pages.page_store import with_store
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.responses import Response
+from tessera.user_tasks.steering import author, is_coding_task
 
 
 class Admin(Handlers):
     """Handlers that list and revoke API keys, pause and resume queues, and act on a single task."""
 
     async def note(self, request: PageRequest) -> Response:
-        """Add a note for the task's next worker."""
-        params = models.AddNote(text=request.form_value("text").strip() or "?", task_id=request.task_id())
+        """Add a note for the task's next worker. A coding agent receives it as a message."""
+        text, task_id = request.form_value("text").strip() or "?", request.task_id()
+        worker = await with_store(
+            self._actions,
+            request,
+            lambda store, name: author(name) if is_coding_task(store, task_id) else None,
+        )
+        params = models.AddNote(text=text, task_id=task_id, worker=worker)
         await self._actions.write(request, "note", params)
         return redirect(path_of("admin", "tasks", params.task_id or ""))
 

@@ -150,6 +150,8 @@ class Pages:
             PageRoute("/admin/swarm/tasks/{task_id}/cancel", post=swarm.cancel),
             PageRoute("/admin/swarm/tasks/{task_id}/accept", post=partial(swarm.decide, ACCEPT)),
             PageRoute("/admin/swarm/tasks/{task_id}/refuse", post=partial(swarm.decide, REFUSE)),
+            PageRoute("/admin/swarm/tasks/{task_id}/tell", post=swarm.tell),
+            PageRoute("/admin/swarm/tasks/{task_id}/redo", post=swarm.redo),
             PageRoute("/admin/alerts", get=alerts.show),
             PageRoute("/admin/alerts/test", post=alerts.test),
             PageRoute("/admin/alerts/{alert_id}/dismiss", post=alerts.dismiss),

@@ -1,26 +1,30 @@
 """The board that tracks coding agents' tasks (`/admin/swarm`), with one card per task.
 
-This module also has each task's detail page, and the actions that add, retry and cancel tasks.
+This module also has each task's detail page, and the actions that add, steer, redo, retry and cancel tasks.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
 
 from tessera import models
+from tessera.access import grants
 from tessera.access.guard import Guarded
 from tessera.core.errors import InvalidRequest, InvalidState
+from tessera.library import Tessera
 from tessera.queue.models import Cancel, QueueRef, TaskRef, TaskSpec
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.service.pages.page_store import with_store
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.transcripts import RECENT, by_attempt
 from tessera.service.responses import Response
-from tessera.user_tasks import cards, details
+from tessera.user_tasks import cards, details, steering
 from tessera.user_tasks.cards import AskBoard, Board
 from tessera.user_tasks.stages import Stage
 from tessera.user_tasks.work import work_in
@@ -71,9 +75,15 @@ class SwarmPages(Handlers):
         check_query(request.fields)
         found = await self._details(request)
         recent = await self._actions.read(request, RECENT, TaskRef(task_id=found.card.task_id))
+        notes = [
+            note
+            for step in recent
+            for note in (await self._actions.read(request, "handover", TaskRef(step.task.task_id))).notes
+        ]
         return await self._attention.page(
             request,
             "swarm_task.html",
+            messages={each.note_id: each for each in notes if steering.is_message(each)},
             details=found,
             card=found.card,
             work=work_in(found.output),
@@ -130,6 +140,20 @@ class SwarmPages(Handlers):
             raise InvalidState("this result is no longer waiting to be accepted: reload the task's page")
         params = models.AnswerQuestion(question_id=ask.question_id, answer=msgspec.Raw(f'"{decision}"'))
         await self._actions.write(request, "answer", params)
+        return self._return(request, card)
+
+    async def tell(self, request: PageRequest) -> Response:
+        """Send a message to a task's agent."""
+        return await self._steer(request, steering.tell)
+
+    async def redo(self, request: PageRequest) -> Response:
+        """Have an agent do a finished task again, with a comment."""
+        return await self._steer(request, steering.redo)
+
+    async def _steer(self, request: PageRequest, action: Callable[[Tessera, str, str, str], str]) -> Response:
+        grants.require_admin(request.caller)
+        card, text = (await self._details(request)).card, request.form_value("text")
+        await with_store(self._actions, request, lambda store, name: action(store, card.task_id, text, name))
         return self._return(request, card)
 
     async def _details(self, request: PageRequest) -> details.Details:

@@ -75,6 +75,13 @@ class Worktrees:
             return (worktree.git_dir / TASK_FILE).read_text() or None
         return None
 
+    @staticmethod
+    def branch_of(worktree: Worktree) -> str | None:
+        """Return the branch of the attempt that uses a worktree, or None."""
+        with suppress(OSError):
+            return (worktree.git_dir / BRANCH_FILE).read_text()
+        return None
+
     def begin(
         self, task_id: str, attempt: int, base: str, reuse: Worktree | None = None, *, at: Path | None = None
     ) -> tuple[Worktree, TaskBranch]:
@@ -176,8 +183,7 @@ class Worktrees:
 
         `current` is the branch that is checked out now, or None if HEAD is detached, as during a rebase.
         """
-        file = worktree.git_dir / BRANCH_FILE
-        if file.exists() and (branch := file.read_text()) != current:
+        if (branch := self.branch_of(worktree)) and branch != current:
             commit = worktree.git.resolve(HEADS + branch)
             if commit is not None and not self._branches.contain(commit):
                 self._branches.publish(branch, commit)

@@ -20,7 +20,7 @@ _COMMENT_COLUMN: Final = 28
 _HEADER: Final = """\
 # The agents that `tessera up` starts, and how their work lands.
 # program: claude, codex, opencode, gemini, or any command that speaks the Agent Client Protocol.
-# Other settings for agents: model, prompt, task_usd, live, queues, fallback.
+# Other settings for agents: model, prompt, task_usd, timeout_seconds, live, queues, fallback.
 """
 _ALLOW: Final = "# Needs no approval, in addition to reading and editing the worktree."
 _COMMITS: Final = ("git add", "git commit")

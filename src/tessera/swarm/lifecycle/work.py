@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from enum import StrEnum
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -14,10 +13,11 @@ from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.library import Tessera
 from tessera.queue.models import Outcome
 from tessera.swarm.git.command import Git
+from tessera.user_tasks.names import RETURNED as RETURNED
+from tessera.user_tasks.names import Cause as Cause
 from tessera.user_tasks.names import short_title
 from tessera.user_tasks.stored import Record
 
-RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 # Limits that keep an output below the store's 1 MiB. Those in bytes apply to the text as JSON.
 ANSWER_BYTES_MAX: Final = 200_000
 DIFF_CHARS_MAX: Final = 200_000
@@ -43,16 +43,6 @@ class Work(Struct, frozen=True, omit_defaults=True):
         return [commit for commit in (self.base, *self.other_bases) if commit]
 
 
-class Cause(StrEnum):
-    """The source of a request to change an agent's branch. Each source has its own retry limit."""
-
-    GATES = "gates"
-    MERGE_QUEUE = "merge-queue"
-    PERSON = "person"
-    PULL_REQUEST = "pull-request"
-    REVIEWER = "reviewer"
-
-
 class Returned(Work, frozen=True, omit_defaults=True):
     """A branch that was returned for changes instead of being merged, with the reason.
 
@@ -66,6 +56,11 @@ class Returned(Work, frozen=True, omit_defaults=True):
     causes: tuple[str, ...] = ()  # the `Cause` of each time; earlier releases recorded none
     pull_request: Record | None = None
     failed: tuple[CommitId, ...] = ()  # the commits of earlier rounds that failed the check or CI
+
+    @property
+    def cause(self) -> str:
+        """The `Cause` of this round."""
+        return self.causes[-1] if self.causes else Cause.MERGE_QUEUE
 
 
 def output_of(store: Tessera, task: Outcome) -> Any:

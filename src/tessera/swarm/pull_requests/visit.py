@@ -27,6 +27,7 @@ from tessera.swarm.lifecycle import pull_request_state as state
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, Postponed
 from tessera.swarm.lifecycle.pull_request_state import Awaited, State
+from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.pull_requests import activity
 from tessera.swarm.pull_requests.branch import Branches
 from tessera.user_tasks.stored import BRANCH_PREFIX, Record
@@ -146,5 +147,7 @@ def _branch_name(candidate: Candidate) -> str:
     task_id, created_at = tasks.attempts_of(candidate.task)[0], candidate.task.created_at
     with suppress(NotFound):
         created_at = candidate.context.store.task(task_id).created_at
-    suffix = hashlib.sha256(f"{task_id} {created_at}".encode()).hexdigest()[:8]
+    # After a person has restarted the task, its earlier pull request is merged or closed.
+    restarts = "".join(cause for cause in candidate.causes if cause in (Cause.REDO, Cause.TAKE_OVER))
+    suffix = hashlib.sha256(f"{task_id} {created_at}{restarts}".encode()).hexdigest()[:8]
     return f"{BRANCH_PREFIX}{name_of(task_id)[:NAME_CHARS_MAX]}-{suffix}"

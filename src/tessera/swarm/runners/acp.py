@@ -19,6 +19,7 @@ from tessera.core.timestamps import instant_us
 from tessera.queue.models import Lease
 from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
+from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.permissions.rules import ALL, READ_ONLY_MODES, Request, Rules
 from tessera.swarm.runners import feedback, task_prompt
 from tessera.swarm.runners.acp_process import AcpProcess, CannotStart
@@ -34,6 +35,7 @@ from tessera.swarm.runners.handler import (
     TaskHandler,
     progress_line,
 )
+from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.runners.opencode_usage import with_usage_plugin
 from tessera.swarm.runners.program_access import user_environment
 from tessera.swarm.runners.programs import Program, program_for
@@ -117,7 +119,7 @@ class AcpHandler(TaskHandler):
             agent.answer_wait_seconds,
             partial(self._announce, context),
         )
-        ending = Ending(context, saved, worktree)
+        ending, mailbox = Ending(context, saved, worktree), Mailbox(context, saved)
         step: Report | Park | Request | None = None
 
         async def converse(prompt: str) -> Turn:
@@ -126,6 +128,9 @@ class AcpHandler(TaskHandler):
             await asyncio.to_thread(ending.begin)
             while step is None:
                 turn = await conversation.ask(prompt)
+                while turn.is_interrupted and await asyncio.to_thread(is_held, context):
+                    await asyncio.to_thread(ending.forget)
+                    turn = await conversation.ask(task_prompt.resumed(await asyncio.to_thread(mailbox.take)))
                 if (
                     turn.stop_reason != "end_turn"
                     or turn.over_budget
@@ -167,7 +172,7 @@ class AcpHandler(TaskHandler):
                         prompt = f"{self._first_prompt(context, saved, situation)}\n\n{prompt}"
                     saved.session, saved.model = conversation.session_id, conversation.model
                     await asyncio.to_thread(saved.save, context)
-                    turn = await _run_turn(conversation, context, converse(prompt), job)
+                    turn = await _run_turn(conversation, context, converse(prompt), job, mailbox)
                     saved.model = conversation.model  # some programs resolve an alias only during the turn
                 finally:
                     if conversation.has_worked:
@@ -187,7 +192,7 @@ class AcpHandler(TaskHandler):
                 "the agent seems stuck: it was asked to continue the task, but produced no output before the"
                 " time limit. Check that the agent program works and can reach its model"
             )
-        if turn is None:
+        if turn is None or turn.is_interrupted:
             return None
         if usage.limit is not None and usage.has_stopped_at_limit:
             raise ProgramError(usage.limit.message, usage.limit)
@@ -219,7 +224,7 @@ class AcpHandler(TaskHandler):
 
 
 async def _run_turn(
-    conversation: Conversation, context: Context, turns: Awaitable[Turn], job: ModelJob
+    conversation: Conversation, context: Context, turns: Awaitable[Turn], job: ModelJob, mailbox: Mailbox
 ) -> Turn | None:
     """Wait for the agent's `turns`, record their usage, and return the last one.
 
@@ -228,13 +233,14 @@ async def _run_turn(
     turn = asyncio.ensure_future(turns)
     interrupted = asyncio.ensure_future(context.told())
     recording = asyncio.ensure_future(_keep_recording(conversation, job))
+    watching = asyncio.ensure_future(mailbox.watch(conversation.interrupt))
     try:
         await asyncio.wait(
             {turn, interrupted}, return_when=asyncio.FIRST_COMPLETED, timeout=_turn_seconds(context.lease)
         )
         return turn.result() if turn.done() else None
     finally:
-        for future in (interrupted, turn, recording):
+        for future in (interrupted, turn, recording, watching):
             future.cancel()
 
 

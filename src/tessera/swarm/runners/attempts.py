@@ -20,15 +20,18 @@ from tessera.swarm.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch, name_of
-from tessera.swarm.lifecycle.work import Work, split_brief
+from tessera.swarm.lifecycle.work import Cause, Work, split_brief
 from tessera.swarm.runners import earlier_work, results, task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice
+from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Context
 from tessera.worker.command_handler import lease_environment
 
 SETUP_RETRY_SECONDS: Final = 10.0
+BY_HAND: Final = (Cause.TAKE_OVER, Cause.HAND_BACK)
+FINISHED_BY_HAND: Final = "A person took over this task and finished it."
 ALREADY_LANDED: Final = "This work has landed as part of another task."
 
 
@@ -116,6 +119,7 @@ class Attempts:
             continues=author.session if author and worktree.path == at else "",
         )
         saved.use(choice)
+        saved.heard = author.heard if author and saved.continues else []
         situation, returned = merged.situation, split_brief(lease.brief)[1]
         if interrupted is not None:
             has_all_work = previous and previous.children == saved.children and not situation
@@ -123,8 +127,12 @@ class Attempts:
                 saved.report = previous.report
             if previous and previous.answer is not None and has_all_work and worktree.head() != base:
                 saved.answer, saved.program, saved.model = previous.answer, previous.program, previous.model
+                saved.heard = previous.heard
             situation.append(task_prompt.unfinished_work(place))
-        elif returned is not None and returned not in works and not rejected:
+        elif returned is not None and returned.cause in BY_HAND:
+            if not (situation or last.failures):  # conflicts and rejected commits need the agent
+                saved.answer, saved.model, saved.outcome = FINISHED_BY_HAND, None, "done"
+        elif returned is not None and returned.cause != Cause.REDO and returned not in works and not rejected:
             saved.answer = ALREADY_LANDED
         elif earlier and last.failures and not rejected:
             branch = next(reversed(earlier))
@@ -134,6 +142,9 @@ class Attempts:
             situation.append(f"An earlier attempt was interrupted. Its work is on the branch {branch}.")
         if last.failures and last.last_error:
             situation.append(task_prompt.quoted("The last attempt failed with:", last.last_error))
+        if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
+            old = Mailbox(context, saved).unread()
+            saved.heard = [*saved.heard, *(note.note_id for note in old if note.task_id != last.task_id)]
         saved.save(context)
         return saved, worktree, [*situation, *notes]
 

@@ -54,6 +54,9 @@ class Checkpoint(Struct):
     undecided: Report | None = None  # the result, if a person accepts work that has no valid report
     given_up: list[str] = []  # digests of the changes that the task's attempts gave up on
     seen: list[str] = []  # the agent's questions whose answers it has been sent
+    sent: list[str] = []  # the messages and instructions that were put into a prompt; see `Mailbox`
+    heard: list[str] = []
+    seconds: float = 0  # how long the agent has worked on this attempt
 
     def take_answers(self, lease: Lease) -> list[str]:
         """Return people's new answers to the task's questions, as sentences for the agent's next prompt.

@@ -56,6 +56,7 @@ class Turn(Struct):
     answer: str
     stop_reason: str
     over_budget: Request | None = None  # needs a person's approval before the agent can continue
+    is_interrupted: bool = False  # by `Conversation.interrupt`
 
 
 class Conversation:
@@ -91,6 +92,8 @@ class Conversation:
         self._turn_running: asyncio.Future[Any] | None = None
         self._over_budget: Request | None = None
         self._is_cancelled = False  # by this client
+        self._is_interrupted = False
+        self._unconfirmed = ""  # the prompt, until the agent has reacted to it
         self._directory = ""
         self._calls: defaultdict[str, ToolCall] = defaultdict(ToolCall)  # the unfinished ones, by id
         self._one_request = asyncio.Lock()
@@ -237,7 +240,9 @@ class Conversation:
         return turn
 
     async def _prompt(self, prompt: str) -> Turn:
-        self._chunks, self._refused = [], None
+        if self._is_interrupted and self._unconfirmed:  # the program may have dropped it
+            prompt = f"{self._unconfirmed}\n\n{prompt}"
+        self._chunks, self._refused, self._is_interrupted, self._unconfirmed = [], None, False, prompt
         self._transcript.prompt(prompt)
         blocks: list[Any] = [TextContentBlock(type="text", text=prompt)]
         self._turn_running = asyncio.ensure_future(
@@ -247,12 +252,15 @@ class Conversation:
             end = await asyncio.shield(self._turn_running)
         except acp.RequestError as error:
             self._process.check_login(error)
-            if self._is_cancelled:  # some programs end a cancelled turn with an error
-                return Turn("", "cancelled", self._over_budget)
+            if self._is_cancelled or self._is_interrupted:  # some programs end such a turn with an error
+                return Turn("", "cancelled", self._over_budget, not self._is_cancelled)
             raise TurnFailed(error_text(error)) from error
         except (ConnectionError, EOFError) as error:
             raise TurnFailed(await self._process.exit_report()) from error
         self._transcript.end_text()
+        if self._is_interrupted and not self._is_cancelled:
+            await self._usage.end(end.usage)
+            return Turn("", "cancelled", is_interrupted=True)
         answer = self.message
         if answer and self._message_id is None and self._program.labels_messages and not self._is_cancelled:
             raise TurnFailed(answer)  # a message without an id is the program's error
@@ -261,6 +269,13 @@ class Conversation:
             self._refused = None
         has_finished = end.stop_reason == "end_turn" and self._refused is None  # it will spend nothing more
         return Turn(answer, end.stop_reason, None if has_finished else self._over_budget)
+
+    async def interrupt(self) -> None:
+        """End the running turn so that another prompt can follow, unless it waits for a permission."""
+        if self._turn_running and not self._turn_running.done() and not self._one_request.locked():
+            self._is_interrupted = True
+            with suppress(ConnectionError):  # the turn reports it
+                await self._connection.cancel(session_id=self.session_id)
 
     async def _cancel(self) -> None:
         """Cancel the turn, and stop waiting for a person's answer."""
@@ -339,7 +354,7 @@ class Conversation:
             return  # loading a session replays its history
         self._transcript.update(update)
         if update.session_update in _WORK:
-            self.has_worked = True
+            self.has_worked, self._unconfirmed = True, ""
             self.updated.set()
         match update.session_update:
             case "agent_message_chunk":

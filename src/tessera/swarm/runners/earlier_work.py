@@ -10,9 +10,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import structs
+
+from tessera.core.errors import InvalidState
 from tessera.core.safe_text import visible
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import markerless_conflicts, provenance
+from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -20,6 +24,7 @@ from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Work, output_of, split_brief, work_in
 from tessera.swarm.runners.task_prompt import bullets
+from tessera.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.worker import Context
 
 MERGE_SUBJECT: Final = "Begin with"
@@ -71,8 +76,12 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
             )
         else:
             needed.append(work)
-    if returned := split_brief(lease.brief)[1]:
-        own: list[Work] = [returned]
+    returned = split_brief(lease.brief)[1]
+    if returned and (returned.branch or returned.commit != UNKNOWN_COMMIT):
+        try:
+            own = [pinned(repository, returned)]
+        except InvalidState as error:
+            raise Blocked(Kind.CHECKOUT, error.detail) from error
         if (record := returned.pull_request) and record.head and record.head != returned.commit:
             own.append(Work(record.branch, record.head, returned.base))  # people may have pushed to it
         needed += filter(is_absent, own)
@@ -80,6 +89,23 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
         if not repository.obtain(work.commit):
             raise Blocked(Kind.REMOTE, missing(repository, work))
     return needed, notes
+
+
+def pinned(repository: Repository, work: Work) -> Work:
+    """Return `work`. If it only names a branch that a person has taken over, add that branch's tip."""
+    is_known = work.commit != UNKNOWN_COMMIT
+    return work if is_known else structs.replace(work, commit=committed_tip(repository, work.branch))
+
+
+def committed_tip(repository: Repository, branch: str) -> str:
+    """Return the tip of a person's branch. Raise `InvalidState` if it is gone or has uncommitted changes."""
+    checkout = repository.checkout
+    if (commit := checkout.git.resolve(HEADS + branch)) is None:
+        raise InvalidState(f"the branch {branch} is not in {checkout.root}: create it with `git branch`")
+    path = checkout.checked_out_in(branch)
+    if path and checkout.git_in(path).text("--no-optional-locks", "status", "--porcelain", "-uno"):
+        raise InvalidState(f"{branch} has uncommitted changes in {path}: commit or discard them")
+    return commit
 
 
 def _was_dropped(repository: Repository, work: Work, landed: Landed) -> bool:

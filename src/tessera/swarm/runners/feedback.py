@@ -31,7 +31,7 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
     """
     store, lease = context.store, context.lease
     returned = split_brief(lease.brief)[1]
-    if returned is None or returned.causes[-1:] in ((), (Cause.MERGE_QUEUE,)) or lease.failures:
+    if returned is None or returned.cause == Cause.MERGE_QUEUE or lease.failures:
         return None
     with suppress(NotFound):  # deleted after its retention period
         earlier = store.task(landing_tasks.attempts_of(store.task(lease.task_id))[-2], follow=True)

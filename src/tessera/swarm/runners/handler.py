@@ -22,7 +22,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.work import split_brief, title_of
+from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import REFUSE, Request
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.runners import checkpoint, feedback, results, task_prompt
@@ -31,9 +31,11 @@ from tessera.swarm.runners.approvals import Approvals, budget_relatives
 from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.fallback import Chooser
+from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import LimitSignal, ProgramError, paused_until
+from tessera.swarm.runners.watchdog import Watchdog
 from tessera.swarm.sandbox.choice import HINT
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
@@ -43,6 +45,7 @@ from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
 PROGRESS_CHARS_MAX: Final = 200
+_AGAIN: Final = object()  # in place of an outcome: the agent has yet to read a message
 
 
 @dataclass(frozen=True)
@@ -148,10 +151,19 @@ class TaskHandler(ABC):
     # One lease
 
     async def _attempt(self, lease: Lease, context: Context) -> Any:
+        returned = split_brief(lease.brief)[1]
+        if returned and returned.cause == Cause.TAKE_OVER and not lease.inputs:
+            return Park(
+                f"Taken over on {returned.branch}. When it is ready, answer `land` or run: tessera take-over"
+                f" {returned.task} --done",
+                input_schema={"enum": ["land"]},
+            )
         previous = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
         news = [] if previous is None else previous.take_answers(lease)
         if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):
-            return await asyncio.to_thread(self._output, context, previous)
+            output = await asyncio.to_thread(self._output, context, previous)
+            if output is not _AGAIN:
+                return output
         kept = None
         if previous is not None and self._may_continue(previous):
             kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
@@ -172,14 +184,11 @@ class TaskHandler(ABC):
         is_resumed, keep = kept is not None, False
         try:
             news += await asyncio.to_thread(self._attempts.prepare, context, saved, worktree, is_resumed)
-            if saved.continues:
-                prompt = task_prompt.feedback(lease, saved.worktree, news)
-            elif is_resumed and saved.session:
-                prompt = task_prompt.resumed(news)
-            else:
-                unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
-                prompt = await asyncio.to_thread(self._first_prompt, context, saved, [*unfinished, *news])
-            outcome = await self._run_agent(context, saved, worktree, prompt)
+            outcome = _AGAIN
+            while outcome is _AGAIN:
+                prompt = await asyncio.to_thread(self._prompt, context, saved, news, is_resumed)
+                outcome = await self._run_agent(context, saved, worktree, prompt)
+                is_resumed, news = True, []
             keep = (self.keeps_worktree or saved.awaits_fallback) and isinstance(outcome, Park | Release)
             return outcome
         except (asyncio.CancelledError, GitKilled, Stopped, Blocked):
@@ -220,8 +229,12 @@ class TaskHandler(ABC):
                 f"the task's budget is used up, and a person denied the request to spend {over_budget.what}."
                 " To allow more, raise `task_usd` or `task_tokens` under [[agents]]"
             )
+        watchdog = Watchdog(
+            context, saved, self._block, _title(context), self._settings.runtime, self._settings.say
+        )
         try:
-            reply = over_budget or await self._work(context, saved, worktree, prompt, used, approvals)
+            async with watchdog.watching():
+                reply = over_budget or await self._work(context, saved, worktree, prompt, used, approvals)
         except Unfit as unfit:
             if not self._settings.spec.is_supervised or self._block.live:
                 self._hint_at_sandbox()
@@ -234,9 +247,24 @@ class TaskHandler(ABC):
             return Release()  # the worker is stopping, or the agent has parked or split the task
         if isinstance(reply, Request):
             return await asyncio.to_thread(self._ask, context, saved, reply)
+        saved.heard = saved.sent
+        if await asyncio.to_thread(Mailbox(context, saved).has_unsent):
+            return await asyncio.to_thread(_reopen, context, saved)
         return await asyncio.to_thread(self._conclude, context, saved, worktree, reply)
 
+    def _prompt(self, context: Context, saved: Checkpoint, news: list[str], is_resumed: bool) -> str:
+        saved.sent, mailbox = saved.heard, Mailbox(context, saved)
+        if saved.continues:
+            return task_prompt.feedback(context.lease, saved.worktree, [*news, *mailbox.take()])
+        if is_resumed and saved.session:
+            return task_prompt.resumed([*news, *mailbox.take()])
+        unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
+        return self._first_prompt(context, saved, [*unfinished, *news])
+
     def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
+        if saved.answer is None:  # otherwise no agent runs
+            saved.sent = saved.heard = []  # a new conversation needs every message
+            situation = [*situation, *Mailbox(context, saved).take()]
         dependencies = list(resolution.results(context.store, context.lease))
         brief = context.lease.brief
         if saved.continues:  # the feedback follows this prompt
@@ -316,7 +344,7 @@ class TaskHandler(ABC):
             saved.save(context)
         return Release(wait_seconds)
 
-    def _finish(self, context: Context, saved: Checkpoint, worktree: Worktree, answer: str) -> dict[str, Any]:
+    def _finish(self, context: Context, saved: Checkpoint, worktree: Worktree, answer: str) -> Any:
         launcher = self._workspaces.launcher(worktree)
         run = partial(
             launcher.run,
@@ -327,8 +355,18 @@ class TaskHandler(ABC):
         results.finish(self._repository, worktree, context, saved, answer, run, self._settings.say)
         return self._output(context, saved)
 
-    def _output(self, context: Context, saved: Checkpoint) -> dict[str, Any]:
+    def _output(self, context: Context, saved: Checkpoint) -> Any:
+        # This follows the saving of the result, after which `tessera tell` refuses new messages.
+        if Mailbox(context, saved).unread():
+            return _reopen(context, saved)
         return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
+
+
+def _reopen(context: Context, saved: Checkpoint) -> object:
+    """Discard the agent's outcome, so that it runs again with a new message."""
+    saved.finished = saved.report = saved.undecided = None
+    saved.save(context)
+    return _AGAIN
 
 
 def progress_line(text: str) -> str:

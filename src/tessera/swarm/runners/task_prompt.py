@@ -13,9 +13,10 @@ from tessera.swarm import blockers, gates
 from tessera.swarm.config import Landing
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
-from tessera.swarm.lifecycle.work import split_brief, title_of
+from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import TOOL_SERVER
 from tessera.user_tasks.acceptance import REPORT
+from tessera.user_tasks.steering import is_message
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 DONE: Final = "DONE"
@@ -49,6 +50,10 @@ As your last action, call the `report` tool of `{TOOL_SERVER}` with a message an
 - `gave_up`: you cannot complete the task. Give the reason. Your changes will not be merged.
 If you do not have that tool, end your message with a line that is only `DONE` or `NO CHANGE`,
 or with one that starts with `NEED INPUT:` or `FAILED:`."""
+_KEPT: Final = "Your worktree has the earlier work on this task, and what has landed since."
+_RESTARTED: Final = """\
+Your worktree starts from the current target branch. Earlier work on this task may be in it, or may have been
+reverted: check with `git log`."""
 FOR_COMMANDS: Final = _PLACE + _COMMAND_END
 FOR_AGENTS: Final = _PLACE + _TOOLS + REMINDER
 FOR_LIVE_SESSIONS: Final = (
@@ -68,18 +73,20 @@ def first(
     """Return the first prompt that an agent receives for a task.
 
     `preamble` is the `prompt` setting from `swarm.toml`, which goes at the top. `situation` has paragraphs
-    about the worktree's state.
+    about the worktree's state, and the instructions and messages.
     """
     brief, returned = split_brief(lease.brief)
     parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", text_of(brief)]
-    if returned is not None:
+    if returned is not None and returned.cause == Cause.REDO:
+        parts += [returned.why, _KEPT if returned.branch else _RESTARTED]
+    elif returned is not None:
         parts.append(
             "This task was done before, and your worktree has that work. But the work could not be merged."
             f" Fix this problem:\n\n{returned.why}"
         )
     parts += situation
-    parts += [f"# Instructions\n\n{entry.text}" for entry in handover.instructions if entry.text]
-    if notes := [note.text for note in handover.notes]:
+    # Indenting keeps an agent's note from passing for a person's message.
+    if notes := ["\n    ".join(note.text.splitlines()) for note in handover.notes if not is_message(note)]:
         parts.append("# Notes from others\n\n" + bullets(notes))
     if answers := [
         f"{asked.question}\n  Answer: {_as_text(asked.answer)}"
@@ -113,8 +120,8 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
     returned = split_brief(lease.brief)[1]
     assert returned is not None
     worktree = (
-        f"Your worktree was created again at the same path, on the branch {place.branch}. It has your work"
-        " and what has landed since, so read a file again before you edit it."
+        f"Your worktree was created again at the same path, on the branch {place.branch}."
+        f" {_KEPT if returned.branch else _RESTARTED} Read a file again before you edit it."
     )
     ending = "Make these changes, and report the outcome as before."
     return "\n\n".join(

@@ -16,6 +16,7 @@ from msgspec import Struct
 from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
 from tessera.library import Tessera
+from tessera.swarm import intervention
 from tessera.swarm.config import FILE
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
@@ -42,6 +43,11 @@ def record(repository: Repository, queues: Sequence[str], stopped_at: str | None
 def require_unchanged(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
     """Raise `InvalidRequest` if `into` is not set, and unfinished work is meant for another branch."""
     target, git = repository.target, repository.checkout.git
+    if target.startswith(intervention.BRANCH_PREFIX):
+        raise InvalidRequest(
+            f"no agent was started, because work would land in {target}, which you have taken over. Switch"
+            f" back to the target branch, or set `into` under [landing] in {FILE}"
+        )
     for queue, run in () if repository.landing.into else _read(repository).items():
         if queue not in queues or run.target == target or not (task_id := _unfinished(store, queue, run)):
             continue

@@ -9,7 +9,7 @@ from tessera.swarm.attestation import archive
 from tessera.swarm.config import FILE, Workspace
 from tessera.swarm.dependencies.task_status import UserTask
 from tessera.swarm.git import state_directory
-from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.swarm.git.remote import FETCHED_REFS, WORK_REFS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
@@ -48,8 +48,8 @@ def clear(
         checkout.git.run("update-ref", "-d", ref)
     if fetched and checkout.task_branches():
         say(f"kept: any {WORK_REFS}* on the remote, because other machines may still land that work")
-    if checkout.git.resolve(archive.REF):
-        say(f"kept: the signed statements about landings. To remove them: git update-ref -d {archive.REF}")
+    for ref in checkout.git.refs(archive.REF, HEADS + archive.BRANCH):
+        say(f"kept: the signed statements about landings, in {ref}. To remove them: git update-ref -d {ref}")
     if Path(location).is_relative_to(checkout.root) and Path(location).exists():
         say(f"kept: the store {location}, with your tasks. Git no longer ignores it")
     for path in (location, str(checkout.root / default_store.NAME)):

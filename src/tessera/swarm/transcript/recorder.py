@@ -42,9 +42,16 @@ class Recorder:
         self._streams: dict[Stream, None] = {}  # the open ones, in order
         self._closed = threading.Event()
         self._is_abandoned = False
+        self._writes = 0
         self._thread = threading.Thread(target=self._run, name="tessera-transcript", daemon=True)
         if append is not None:
             self._thread.start()
+
+    @property
+    def volume(self) -> int:
+        """A number that changes whenever there is new output, even if that output is not stored."""
+        with self._lock:
+            return self._writes + sum(stream._reader.offset for stream in self._streams if stream._reader)
 
     def redact(self, text: str) -> str:
         """Return `text` with its secrets redacted."""
@@ -141,6 +148,7 @@ class Stream:
             if omitted_bytes:
                 self._buffer.skip(omitted_bytes)
             self._buffer.write(text)
+            self._recorder._writes += 1
 
     def close(self) -> None:
         """Record any buffered text and end the stream."""

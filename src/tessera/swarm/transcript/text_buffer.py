@@ -86,22 +86,22 @@ class FileReader:
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        self._offset = 0
+        self.offset = 0
         self._decoder = getincrementaldecoder("utf-8")(errors="replace")
 
     def read_into(self, buffer: TextBuffer) -> None:
         """Write the file's new text into `buffer`. If there is a lot of new text, skip its middle."""
         size = os.fstat(self._descriptor).st_size
-        self._offset = min(self._offset, size)  # `> /dev/stdout` truncates the file
-        if size - self._offset > 2 * WINDOW_CHARS:
+        self.offset = min(self.offset, size)  # `> /dev/stdout` truncates the file
+        if size - self.offset > 2 * WINDOW_CHARS:
             self._read(buffer, WINDOW_CHARS)
-            buffer.skip(size - WINDOW_CHARS - self._offset)
-            self._offset = size - WINDOW_CHARS
-        self._read(buffer, size - self._offset)
+            buffer.skip(size - WINDOW_CHARS - self.offset)
+            self.offset = size - WINDOW_CHARS
+        self._read(buffer, size - self.offset)
 
     def _read(self, buffer: TextBuffer, size: int) -> None:
-        data = os.pread(self._descriptor, size, self._offset)
-        self._offset += len(data)
+        data = os.pread(self._descriptor, size, self.offset)
+        self.offset += len(data)
         buffer.write(self._decoder.decode(data))
 
 

@@ -62,6 +62,8 @@ def _apply(line: Any, activity: Activity) -> None:
     match line:
         case {"type": "user", "message": {"content": content}}:
             activity.record_prompt(str(content))
+        case {"attachment": {"type": "queued_command", "prompt": content}}:  # it arrived during a turn
+            activity.record_prompt(str(content))
         case {"type": "assistant", "isApiErrorMessage": True, "message": {"content": [{"text": str(text)}]}}:
             activity.error = text
         case {"type": "assistant", "message": {"model": str(model), "content": list(parts)}}:

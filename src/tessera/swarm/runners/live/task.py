@@ -10,11 +10,13 @@ from typing import Any, Final
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.swarm.lifecycle.tasks import is_held
+from tessera.swarm.runners import task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.ending import OPEN_SESSION, Ending
 from tessera.swarm.runners.handler import Settings, progress_line
 from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.session import LiveSession
+from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import ModelJob
 from tessera.swarm.runners.usage_limits import ProgramError, limited_until
@@ -42,6 +44,7 @@ class LiveTask:
         self, session: LiveSession, context: Context, settings: Settings, ending: Ending, saved: Checkpoint
     ) -> None:
         self._ending, self._saved = ending, saved
+        self._mailbox = Mailbox(context, saved)
         self._session = session
         self._context = context
         self._settings = settings
@@ -80,11 +83,13 @@ class LiveTask:
 
         Raise `ProgramError` if the agent program fails.
         """
+        if await asyncio.to_thread(self._mailbox.has_unsent):
+            self._undelivered_answers.append(task_prompt.resumed(await asyncio.to_thread(self._mailbox.take)))
         message = await asyncio.to_thread(self._read_activity)
         if message is None and self._open_question is not None:
             question = await asyncio.to_thread(self._context.store.question, self._open_question)
             if question.answered_at is not None:
-                message = self._saved.accepted_by(question.answer)
+                message = None if self._undelivered_answers else self._saved.accepted_by(question.answer)
                 self._undelivered_answers.append(f"A person has answered: {json_text(question.answer)}")
                 self._open_question = None
         if message is None and self._undelivered_answers:

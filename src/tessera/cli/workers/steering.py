@@ -1,0 +1,101 @@
+"""Commands with which a person steers, redoes or takes over a coding agent's task."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from tessera.cli.common import options
+from tessera.core.errors import Forbidden
+from tessera.core.user_name import user_name
+from tessera.user_tasks import steering
+from tessera.user_tasks.rounds import Round
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+_TASK = click.argument("task_id", metavar="TASK", type=options.TASK_ID)
+
+
+def person() -> str:
+    """Return the name of the person who runs the command. Raise `Forbidden` if an agent runs it."""
+    if "TESSERA_TASK_ID" in os.environ:
+        raise Forbidden(
+            "only a person can do this, but TESSERA_TASK_ID is set. An agent can use `tessera notes add`"
+        )
+    return user_name()
+
+
+@click.command()
+@_TASK
+@click.argument("message", type=options.TEXT)
+@options.takes_swarm_store
+def tell(store: Tessera, task_id: str, message: str) -> None:
+    """Send a message to the agent that works on a task.
+
+    The agent is interrupted, and continues its conversation with your message. A plain command runs again
+    once it has exited. The task does not finish until its agent has received the message.
+
+    MESSAGE may be @FILE, or - for standard input.
+
+    \b
+    Example:
+      tessera tell do-3f9c2a61b07e "Use tabs, and leave the parser alone."
+    """
+    click.echo(f"Sent. {steering.tell(store, task_id, message, person())}")
+
+
+@click.command()
+@_TASK
+@click.argument("comment", type=options.TEXT)
+@options.takes_swarm_store
+def redo(store: Tessera, task_id: str, comment: str) -> None:
+    """Have an agent do a finished task again, with your comment.
+
+    If the work has not landed, the agent continues from its branch. Otherwise it starts from the target
+    branch. To undo landed work, run `git revert` first.
+
+    COMMENT may be @FILE, or - for standard input.
+
+    \b
+    Example:
+      tessera redo do-3f9c2a61b07e "I reverted this: it must not change the public API."
+    """
+    new_id = steering.redo(store, task_id, comment, person())
+    click.echo(f"Queued again as {new_id}. If no agents are running: tessera up")
+
+
+@click.command("take-over")
+@_TASK
+@click.option("--done", is_flag=True, help="Return the branch to the merge queue.")
+@options.takes_swarm_store
+def take_over(store: Tessera, task_id: str, done: bool) -> None:
+    """Stop a task's agent, and finish its branch yourself.
+
+    You get a new branch with the agent's work, including uncommitted files. Your checkout is not changed, and
+    dependent tasks keep waiting. Commit to the branch, and run the command again with --done: the branch then
+    passes the same check and review as an agent's. `tessera redo` gives it back to an agent instead.
+
+    \b
+    Example:
+      tessera take-over do-3f9c2a61b07e
+      tessera take-over do-3f9c2a61b07e --done
+    """
+    from tessera.swarm import config, intervention
+    from tessera.swarm.git.repository import Repository
+    from tessera.swarm.open_session import root_of
+
+    name, current, root = person(), Round.newest(store, task_id), root_of(Path.cwd()) or Path.cwd()
+    file = root / config.FILE
+    repository = Repository(root, config.read(file).landing if file.exists() else None, click.echo)
+    if done:
+        branch = intervention.hand_back(current, repository, name)
+        click.echo(f"Returned {branch} to the merge queue. If no agents are running: tessera up")
+    else:
+        click.echo(
+            f"The task is yours. To work on it: git switch {intervention.take_over(current, repository)}\n"
+            f"When you have committed and switched back: tessera take-over {task_id} --done"
+        )

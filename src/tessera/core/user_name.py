@@ -1,0 +1,14 @@
+"""The name under which the operating system's user appears in answers and messages."""
+
+from __future__ import annotations
+
+import os
+import pwd
+
+
+def user_name() -> str:
+    """Return the current user's login name, or "user UID" if the system has none."""
+    try:
+        return pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return f"user {os.getuid()}"
