@@ -19,6 +19,7 @@ LONG_ONES = (
     "upkeep/test_deaths.py",
     "system/agents/test_swarm.py",
     "system/agents/test_sandbox.py",
+    "system/agents/test_outcomes.py",
     "system/agents/test_swarm_beside_mcp.py",
     "system/agents/test_wakes_codex.py",
     "system/agents/test_wakes_claude.py",

@@ -16,7 +16,7 @@ from tessera.library import Tessera
 from tessera.swarm.runners.live import listing
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
-from tests.system.agents.scripts import Call, Refuse, Say, Script, Steps, long_turn, say
+from tests.system.agents.scripts import Call, Refuse, Say, Script, Steps, long_turn, report, say
 from tests.system.agents.terminals import Terminal
 from tests.system.agents.waiting import until
 from tests.system.agents.wake_scenes import COMMANDS, QUESTIONS
@@ -121,7 +121,7 @@ class LiveScenes:
     def test_a_task_with_a_question(self, swarm: Swarm) -> None:
         """A session is woken with its task and can use Tessera's tools.
 
-        A final message that does not finish the task becomes a question, and the answer wakes the session
+        A report that it needs input becomes a question, and the answer wakes the session
         again. The branch lands and the usage is recorded. Setup runs at the start and for the task, with the
         ports that the session has.
         """
@@ -129,11 +129,13 @@ class LiveScenes:
         def script() -> Steps:
             yield swarm.write("one.txt")
             yield Call("note", {"task_id": "one", "text": "From a live session."})
-            yield Say("Red or blue?")
+            yield from report("need_input", "Red or blue?")
 
         swarm.task("one", script)
         question = swarm.question()
-        assert question.question == f"{swarm.name}: Red or blue?\n(tessera open {swarm.name})"
+        assert (
+            question.question == f'{swarm.name}: The agent asks: "Red or blue?"\n(tessera open {swarm.name})'
+        )
         swarm.home.model.script = say("It is blue.\n\n**DONE**")
         swarm.store.answer(question.question_id, "blue")
         swarm.until((swarm.home.project / "one.txt").exists, "the branch to land")

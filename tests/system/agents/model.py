@@ -162,7 +162,9 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
                 return
             payload: dict[str, Any] = json.loads(body)
             call_id, step = model.answer(api.request(payload))
-            if isinstance(step, Refuse):
+            if isinstance(step, Refuse) and not step.status:
+                self.close_connection = True
+            elif isinstance(step, Refuse):
                 self._send(
                     step.status,
                     "application/json",
@@ -189,8 +191,7 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
                 self.send_response(status)
                 self.send_header("content-type", kind)
                 self.send_header("content-length", str(len(body)))
-                self.send_header("x-should-retry", "false")
-                for header in headers:
+                for header in ({"x-should-retry": "false"} | dict(headers)).items():
                     self.send_header(*header)
                 self.end_headers()
                 self.wfile.write(body)

@@ -30,7 +30,7 @@ class Say:
 
 @dataclass(frozen=True)
 class Refuse:
-    """An error response from the model provider."""
+    """An error response from the model provider. With status 0, the connection is dropped instead."""
 
     status: int
     error: Mapping[str, Any]
@@ -49,6 +49,12 @@ def say(text: str) -> Script:
         yield Say(text)
 
     return script
+
+
+def report(outcome: str, message: str) -> Steps:
+    """Report the outcome of a swarm's task, and end the turn."""
+    yield Call("report", {"outcome": outcome, "message": message})
+    yield Say(message)
 
 
 def long_turn(end: threading.Event, text: str = "That took long.") -> Script:

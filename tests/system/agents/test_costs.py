@@ -48,7 +48,7 @@ def test_an_endless_turn_stops_at_the_budget(
 
     def short() -> Steps:
         yield STEPS[program]
-        yield Say("Finished.")
+        yield Say("Finished.\nDONE")
 
     bound, shown = ("usd=0.0008", "0.0008 USD") if program == "claude" else ("tokens=100", "100 tokens")
     name = f"{program}-{sandbox}".lower()

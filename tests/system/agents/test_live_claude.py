@@ -18,7 +18,7 @@ class TestClaude(LiveScenes):
         """After `/clear` the new conversation is given the task again, and `/exit` releases it without a
         failure.
         """
-        swarm.task("five", say("Which one?"))
+        swarm.task("five", say("NEED INPUT: Which one?"))
         swarm.question()
         screen = Terminal(swarm.home)
         screen.enter("tessera open five")

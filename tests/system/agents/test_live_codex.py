@@ -21,7 +21,7 @@ class TestCodex(LiveScenes):
         """After `/new` the question stays open. Its answer is delivered with the task after the first
         message.
         """
-        swarm.task("five", say("Which one?"))
+        swarm.task("five", say("NEED INPUT: Which one?"))
         question = swarm.question()
         screen = Terminal(swarm.home)
         screen.enter("tessera open five")

@@ -14,7 +14,7 @@ from tessera.swarm.runners.live import listing
 from tests.system.agents.homes import Home
 from tests.system.agents.live_scenes import Swarm, set_sandbox
 from tests.system.agents.model import Model
-from tests.system.agents.scripts import Call, Say, Steps, say
+from tests.system.agents.scripts import Call, Say, Steps, report, say
 from tests.system.agents.terminals import PROMPT, Terminal
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
@@ -66,6 +66,11 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
             left.extend(sleepers())
             yield Say("DONE")
 
+        def reminded() -> Steps:
+            for process in left:
+                process.kill()
+            yield from report("done", "Added one.")
+
         def second() -> Steps:
             yield Call("note", {"text": "From the sandbox."})
             yield Say("Red or blue?")
@@ -73,6 +78,7 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         if sandbox == "open-network":  # not even the user's own rules cause a prompt
             home.ask_before_commands()
         left: list[psutil.Process] = []
+        home.model.script = reminded
         swarm.task("one", first)
         up = psutil.Process(home.start("tessera", "up").pid)
         swarm.until((home.project / "committed").exists, "the branch to land")
@@ -81,7 +87,11 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         assert store.questions("one").questions == []
         assert left
         recorded = [(entry.kind, entry.text) for entry in store.transcript("one").entries]
-        assert [kind for kind, _ in recorded if kind in ("prompt", "command")] == ["prompt", *["command"] * 3]
+        assert [kind for kind, _ in recorded if kind in ("prompt", "command")] == [
+            "prompt",
+            *["command"] * 3,
+            "prompt",
+        ]
         assert any(kind == "output" and "Add one" in text for kind, text in recorded)
         assert ("message", "DONE") in recorded
         assert sleepers() == []
@@ -89,6 +99,7 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         assert job.usage["output_tokens"] > 0
         assert bool(job.cost_usd) == (program == "claude")
 
+        home.model.script = say("I asked you.")
         swarm.task("two", second)
         assert "Red or blue?" in swarm.question().question
         assert [note.text for note in store.handover("two").notes] == ["From the sandbox."]

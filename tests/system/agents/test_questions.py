@@ -88,7 +88,7 @@ def test_only_unusual_requests_need_a_person(home: Home, model: Model, outside: 
                 yield run(program, "cp inside.txt copy.txt")
                 yield write(program, str(allowed))
                 yield write(program, str(refused))
-            yield Say("Finished.")
+            yield Say("Finished.\nDONE")
 
         return script
 

@@ -100,7 +100,7 @@ def test_tasks_land_without_questions(own_home: Home, user: str, backend: str, n
             probe = yield shell(program, f"echo changed | tee {instructions}; cat {conversation}; env")
             yield Call("note", {"task_id": program, "text": "Tested."})
             seen[program] = (request.document, tests, probe)
-            yield Say("Finished.")
+            yield Say("Finished.\nDONE")
 
         return script
 
@@ -187,7 +187,7 @@ def test_resume(own_home: Home, program: str) -> None:
         home.run(*work)
         session = store.handover("a").checkpoint["session"]
         store.resume("a", "Blue.")
-        home.model.script = say("Painted.")
+        home.model.script = say("Painted.\nDONE")
         home.run(*work)
         assert store.results("a")[-1].output["answer"] == "Painted."
         assert store.handover("a").checkpoint["session"] == session

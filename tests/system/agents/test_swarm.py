@@ -17,7 +17,7 @@ import tessera
 from tests.system.agents import project_settings
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
-from tests.system.agents.scripts import Call, Say, Script, Steps
+from tests.system.agents.scripts import Call, Say, Script, Steps, report
 from tests.system.agents.waiting import until
 from tests.system.agents.wire import Request
 
@@ -76,6 +76,8 @@ def script_for(request: Request) -> Script:
         if task.startswith("Forget") and not is_retry:
             text = "BROKEN"
         yield from write(request, directory, name, text, ask=task.startswith("Publish"))
+        if "`report` tool" in prompts:  # a plain command has no tools
+            yield from report("done", f"Wrote {name}.")
         yield Say(f"Wrote {name}.")
 
     return script

@@ -144,7 +144,7 @@ class Responses:
                 prompts.append(text_of(item["content"]))
                 if prompts[-1].startswith("<turn_aborted>"):  # what follows is a new prompt
                     call_id, answer = None, ""
-            else:
+            elif item.get("role") != "developer":  # Codex's own notices can follow a tool's result
                 call_id, answer = None, ""
         return Request("responses", tuple(self._tools(payload)), tuple(prompts), call_id, answer, payload)
 

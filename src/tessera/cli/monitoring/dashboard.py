@@ -38,6 +38,7 @@ from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.swarm.dependencies.task_status import UserTask
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.lifecycle.listing import read_title
+from tessera.swarm.runners import outages
 from tessera.swarm.runners.agent_limits import accounts, approvals
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import processes as supervisor
@@ -361,9 +362,14 @@ def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Row]:
 
 
 def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
-    for account, until_us in accounts.account_pauses(store).items():
+    for account, (until_us, reason) in accounts.account_pauses(store).items():
         if until_us > now_us:
-            text = f"at its account's limit until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"
+            state = (
+                f"paused by a {outages.REASON}"
+                if reason.startswith(outages.REASON)
+                else "at its account's limit"
+            )
+            text = f"{state} until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"
             yield Row(f"account {account}", (account, text, "", "", "", ""))
 
 

@@ -13,7 +13,7 @@ from tessera.swarm.runners import named_programs
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.program_access import program_access
 from tessera.swarm.runners.usage_limits import LimitSignal, quotes_limit
-from tessera.swarm.sandbox.choice import HINT
+from tessera.swarm.sandbox.choice import hint_for
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import ERROR_CHARS_MAX, Workspaces
 from tessera.worker.agent_runs import AgentRun, parse_run
@@ -123,7 +123,7 @@ class CommandAgent:
                     or self.answer[-ERROR_CHARS_MAX:]
                     or "no error message"
                 )
-                hint = "" if workspaces.sandbox is None else f"\n{HINT}"
+                hint = "" if workspaces.sandbox is None else hint_for(output)
                 kind = CannotRun if code in CANNOT_RUN else AgentError
                 message = f"{choice.name} failed with exit code {code}: {output}{hint}"
                 raise kind(message, may_be_limit=quotes_limit(output))

@@ -15,7 +15,7 @@ from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.temporary_directories import TemporaryDirectory
 from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.runners import named_programs, task_prompt
+from tessera.swarm.runners import named_programs, outages, task_prompt
 from tessera.swarm.runners.approvals import Approvals
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.ending import Ending
@@ -79,9 +79,9 @@ class ShellCommandHandler(TaskHandler):
                 answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
             except Failed as failure:
                 await asyncio.to_thread(blockers.resolve, context)
-                if quotes_limit(str(failure)):
+                if quotes_limit(str(failure)) or outages.is_outage(str(failure)):
                     raise ProgramError(str(failure)) from failure
-                self._hint_at_sandbox()
+                self._hint_at_sandbox(str(failure))
                 raise
             finally:
                 await asyncio.to_thread(launcher.end_processes)

@@ -14,7 +14,7 @@ from msgspec import Struct
 from tessera.core.names import VERSION
 from tessera.swarm.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.swarm.permissions.tool_calls import ToolCall
-from tessera.swarm.runners import acp_updates
+from tessera.swarm.runners import acp_updates, outages
 from tessera.swarm.runners.acp_process import START_SECONDS, AcpProcess, CannotStart, error_text
 from tessera.swarm.runners.acp_sdk import (
     AllowedOutcome,
@@ -155,6 +155,7 @@ class Conversation:
         options = {name: value for name, value in given.items() if value is not None}
         # A suggestion for the next prompt would send the whole conversation to the model once more.
         meta: dict[str, Any] = {"claudeCode": {"options": {**options, "promptSuggestions": False}}}
+        meta["claudeCode"]["emitRawSDKMessages"] = [{"type": "system", "subtype": "api_retry"}]
         servers: list[Any] = []
         if tools:
             servers.append(McpServerStdio(name=TOOL_SERVER, command=tools[0], args=list(tools[1:]), env=[]))
@@ -371,6 +372,8 @@ class Conversation:
                     self._chunks = []  # the final message follows the last tool call
                 if update.title:
                     self._progress(update.title, None)
+            case "session_info_update" if "error" in (update.field_meta or {}).get("codex", ()):
+                self._progress(outages.RETRYING, None)
             case "plan":
                 done = sum(entry.status == "completed" for entry in update.entries)
                 self._progress(None, done / len(update.entries) if update.entries else None)
@@ -384,4 +387,6 @@ class Conversation:
         raise acp.RequestError.method_not_found(method)
 
     async def ext_notification(self, method: str, params: dict[str, Any]) -> None:
-        """Ignore an ACP extension notification."""
+        """Show that Claude Code is retrying a request. Other extension notifications are ignored."""
+        if method == "claude/sdkMessage":
+            self._progress(outages.RETRYING, None)

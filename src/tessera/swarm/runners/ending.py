@@ -119,12 +119,10 @@ class Ending:
 
     def _judge(self, message: str) -> Report | Park | str:
         """Accept a report of success, or else remind the agent once of each problem and then ask a person."""
-        changes, report = self._changes(), self.report
+        report = self.report
         if marked := marked_in(message, success=True):
-            message, report = (
-                marked.message,
-                Report(marked.outcome, report.message if report else "", changes),
-            )
+            message = marked.message
+            report = Report(marked.outcome, report.message if report else "", self._changes())
         texts = [text for text in (report and report.message, self._before_reminder, message) if text]
         everything = "\n\n".join(dict.fromkeys(texts))
         if running := self._running(BACKGROUND_SECONDS if _RUNNING in self._reminded else EXIT_SECONDS):
@@ -132,7 +130,7 @@ class Ending:
         elif report is None:
             problem, self._before_reminder = _MISSING, self._before_reminder or message
         elif not (problem := _STALE if report.changes != self._changes() else self._doubt(report)):
-            return Report(report.outcome, texts[0] if texts and changes else everything)
+            return Report(report.outcome, texts[0] if texts and report.changes else everything)
         details = f"{problem}\n{fitted(self._redact(task_prompt.bullets(running)), MESSAGE_BYTES_MAX // 2)}"
         if problem in self._reminded or problem == _GIVEN_UP:
             self._before_reminder = ""

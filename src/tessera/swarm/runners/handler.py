@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -25,7 +26,7 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import REFUSE, Request
 from tessera.swarm.processes import known_secrets
-from tessera.swarm.runners import checkpoint, feedback, results, task_prompt
+from tessera.swarm.runners import checkpoint, feedback, outages, results, task_prompt
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.approvals import Approvals, budget_relatives
 from tessera.swarm.runners.attempts import Attempts
@@ -34,9 +35,9 @@ from tessera.swarm.runners.fallback import Chooser
 from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
-from tessera.swarm.runners.usage_limits import LimitSignal, ProgramError, paused_until
+from tessera.swarm.runners.usage_limits import MESSAGE_CHARS_MAX, LimitSignal, ProgramError, paused_until
 from tessera.swarm.runners.watchdog import Watchdog
-from tessera.swarm.sandbox.choice import HINT
+from tessera.swarm.sandbox.choice import hint_for
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
@@ -76,6 +77,7 @@ class TaskHandler(ABC):
         self._repository = settings.repository
         self._workspaces = settings.workspaces
         self._has_hinted = False
+        self._outages = Counter[str]()  # how often a provider outage has paused each task
         self._announced: dict[str, str] = {}  # the last question of each running task
         self._attempts = Attempts(
             settings.repository, settings.workspaces, settings.say, self.continues_work, self._shared_worktree
@@ -237,9 +239,9 @@ class TaskHandler(ABC):
                 reply = over_budget or await self._work(context, saved, worktree, prompt, used, approvals)
         except Unfit as unfit:
             if not self._settings.spec.is_supervised or self._block.live:
-                self._hint_at_sandbox()
+                self._hint_at_sandbox(str(unfit))
                 raise
-            hint = "" if self._workspaces.sandbox is None else f"\n{HINT}"
+            hint = "" if self._workspaces.sandbox is None else hint_for(str(unfit))
             raise Blocked(Kind.PROGRAM, f"{unfit}{hint}") from unfit
         except ProgramError as error:
             return await asyncio.to_thread(self._pause_or_fail, context, saved, str(error), error.limit)
@@ -313,29 +315,33 @@ class TaskHandler(ABC):
             self._announced[context.lease.task_id] = request.question
             self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
 
-    def _hint_at_sandbox(self) -> None:
-        """Print a hint that the sandbox may have caused a failure. Each worker prints it only once."""
-        if self._workspaces.sandbox is not None and not self._has_hinted:
+    def _hint_at_sandbox(self, error: str) -> None:
+        """Print a hint if `error` suggests that the sandbox caused it. Each worker prints it only once."""
+        if self._workspaces.sandbox is not None and not self._has_hinted and (hint := hint_for(error)):
             self._has_hinted = True
-            self._settings.say(f"hint: {HINT}")
+            self._settings.say(f"hint: {hint.strip()}")
 
     def _pause_or_fail(
         self, context: Context, saved: Checkpoint, error: str, limit: LimitSignal | None = None
     ) -> Release:
-        """Handle an agent program's `error`, which may mean that a usage limit was reached.
+        """Handle an agent program's `error`, which may be a usage limit or a provider outage.
 
-        For a usage limit, pause the LLM provider account and release the task. For any other error, raise
-        `Failed`.
+        For those, pause the LLM provider account and release the task. For any other error, raise `Failed`.
         """
         error, now_us = recording.current().redact(error), self._settings.runtime.now_us()
         until_us = paused_until(error, limit, now_us)
+        problem, task_id = "has reached its account's usage limit", context.lease.task_id
         if until_us is None:
-            raise Failed(error)
+            pauses = self._outages.pop(task_id, 0)
+            if not outages.is_outage(error) or pauses == len(outages.PAUSES_SECONDS):
+                raise Failed(error)
+            self._outages[task_id], until_us = pauses + 1, now_us + outages.PAUSES_SECONDS[pauses] * SECOND_US
+            problem, error = "is paused", f"{outages.REASON}: {error.strip()[-MESSAGE_CHARS_MAX:]}"
         assert saved.account is not None
         seconds = (until_us - now_us) / SECOND_US
         if self._settings.limits.pause_account(seconds, error.strip(), saved.account):
             self._settings.say(
-                f"{saved.program} has reached its account's usage limit: {error.strip()}\n"
+                f"{saved.program} {problem}: {error.strip()}\n"
                 f"It takes no tasks until {rfc3339(until_us)[:16]} UTC. This does not count as a failure."
             )
         wait_seconds = self._chooser.seconds_until_available(saved.account, seconds)

@@ -20,6 +20,7 @@ from tessera.user_tasks.steering import is_message
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 DONE: Final = "DONE"
+COMMANDS_STOPPED: Final = "Any commands that you left running were stopped, so their files may be incomplete."
 _PLACE: Final = """\
 You work alone, in a git worktree of your own: {path}, on the branch {branch}.
 Change files only there. You need not commit: Tessera commits the remaining changes when you finish.

@@ -28,7 +28,7 @@ class Accounts:
     def paused(self) -> dict[str, float]:
         """Return the accounts that are paused now, each with the seconds until its pause ends."""
         try:
-            pauses = account_pauses(self._store)
+            pauses = {account: end_us for account, (end_us, _) in account_pauses(self._store).items()}
         except (Forbidden, NotFound):
             pauses = dict(self._own_pauses)
         now_us = self._runtime.now_us()
@@ -54,14 +54,14 @@ class Accounts:
         return not remaining
 
 
-def account_pauses(store: Tessera) -> dict[str, int]:
-    """Map each LLM provider account that hit a usage limit to the time when agents may use it again.
+def account_pauses(store: Tessera) -> dict[str, tuple[int, str]]:
+    """Map each paused LLM provider account to the time when agents may use it again, and the reason.
 
     Times are in microseconds since the epoch, and may be in the past.
     """
     used = [usage for page in all_pages(store.limits, QUEUE) for usage in page.used]
     return {
-        limit.resource.removeprefix(_PREFIX): instant_us(limit.paused_until)
+        limit.resource.removeprefix(_PREFIX): (instant_us(limit.paused_until), limit.reason or "")
         for limit in used
         if limit.resource and limit.paused_until
     }
