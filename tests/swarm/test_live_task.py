@@ -11,7 +11,9 @@ from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.ending import Ending
 from tessera.swarm.runners.live.activity import Activity
+from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.task import STABLE_POLLS, LiveTask
+from tessera.swarm.runners.reports import Report
 from tessera.worker import Context, Worker
 from tests.swarm.project import Project
 
@@ -45,8 +47,11 @@ class Session:
 
 
 def test_an_answer_is_delivered_after_a_failed_wake(project: Project, tmp_path: Path) -> None:
-    """The question is not asked again, and the session gets the answer once it accepts a wake."""
-    session: Any = Session(tmp_path, "NEED INPUT: Which port?", "It listens.\nDONE")
+    """The question is not asked again, and the session gets the answer once it accepts a wake.
+
+    Before that, a prompt that the user types voids the agent's report, so the agent is reminded.
+    """
+    session: Any = Session(tmp_path, "Perhaps.", "NEED INPUT: Which port?", "It listens.\nDONE")
     settings: Any = SimpleNamespace(say=lambda _: None)
 
     async def watch(task: LiveTask) -> str | None:
@@ -62,6 +67,9 @@ def test_an_answer_is_delivered_after_a_failed_wake(project: Project, tmp_path: 
         ending.begin()
         task = LiveTask(session, context, settings, ending, saved)
         await task.begin("Start the server.")
+        ending.receive(Report("done", "Too early."))
+        session.on_event(Event("prompt", "Use another port."))
+        await watch(task)
         await watch(task)
         (question,) = project.store.questions(open=True).questions
         project.store.answer(question.question_id, 8080)
@@ -76,5 +84,6 @@ def test_an_answer_is_delivered_after_a_failed_wake(project: Project, tmp_path: 
     worker.run(once=True)
 
     assert [question.answer for question in project.store.questions("a").questions] == [8080]
-    assert session.received[1:] == ["A person has answered: 8080"]
+    assert "without a report" in session.received[1]
+    assert session.received[2:] == ["A person has answered: 8080"]
     assert project.outputs("a") == ["It listens."]

@@ -13,7 +13,7 @@ from tests.support.long_runs import LONG
 from tests.system.agents import project_settings
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
-from tests.system.agents.scripts import Call, Say, Steps, say
+from tests.system.agents.scripts import Call, Steps, report, say
 
 pytestmark = pytest.mark.slow
 
@@ -43,7 +43,7 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
         yield Call("note", {"task_id": "one", "text": "With its own tools."})
         if files:
             yield from project_settings.allowed_calls()
-        yield Say("DONE")
+        yield from report("done" if files else "no_change", "Noted.")
 
     project_settings.add(home)
     home.model.script_for = lambda request: (

@@ -62,8 +62,6 @@ class Ending:
 
     def forget(self) -> None:
         """Discard the agent's report, because it has been given another prompt."""
-        if self.report is not None:
-            self._reminded.discard(_MISSING)
         self.report = None
         if self._saved.report or self._saved.undecided:
             self._saved.report = self._saved.undecided = None

@@ -259,7 +259,7 @@ class TaskHandler(ABC):
         if saved.continues:
             return task_prompt.feedback(context.lease, saved.worktree, [*news, *mailbox.take()])
         if is_resumed and saved.session:
-            return task_prompt.resumed([*news, *mailbox.take()])
+            return task_prompt.resumed([*news, task_prompt.COMMANDS_STOPPED, *mailbox.take()])
         unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
         return self._first_prompt(context, saved, [*unfinished, *news])
 

@@ -59,6 +59,7 @@ class LiveTask:
         self._undelivered_answers: list[str] = []
         self._is_waiting_for_user = False
         self._recorder = recording.current()
+        self._is_report_stale = False  # in the transcript, a prompt follows the last call of `report`
         self._has_started = False  # the task has reached the model
 
     @property
@@ -146,13 +147,15 @@ class LiveTask:
 
     def _record(self, event: Event) -> None:
         """Add `event` to the task's transcript. Events from before the task's prompt are ignored."""
+        if event.kind == "prompt" or (
+            event.kind == "tool" and event.text.partition("\n")[0].endswith("report")
+        ):
+            self._is_report_stale = event.kind == "prompt"
         if event.kind == "prompt" and self._wake in mentioned(event.text + event.end):
             self._has_started = True  # `_send` has recorded this prompt
         elif self._has_started and event.kind == "exit":
             self._recorder.add_exit(event.exit_code, event.label, event.text)
         elif self._has_started:
-            if event.kind == "prompt":
-                self._ending.forget()
             with self._recorder.stream(event.kind, event.label) as stream:
                 stream.write(event.text)
                 stream.write(event.end, event.omitted_bytes)
@@ -206,6 +209,8 @@ class LiveTask:
             raise ProgramError(activity.error)
         if (self._is_waiting_for_user or self._undelivered_answers) and is_held(self._context):
             return None
+        if self._is_report_stale:
+            self._ending.forget()
         message = activity.final_message.strip()
         if not (message or self._ending.report) and is_held(self._context):
             self._ask("its turn was interrupted. What should it do?")
