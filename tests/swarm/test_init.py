@@ -277,13 +277,14 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         f"(cd api && go mod download) && (cd 'web app' && {NPM_INSTALL})",
         "(cd api && go test ./...) && (cd 'web app' && npm test)",
     ),
-    "workspace with exports": (
+    "workspace with exports, and a commit hook that tests": (
         {
             "package.json": package(scripts={"test": "mocha", "build": "tsc -b"}, workspaces=["a", "b"]),
             "a/package.json": package(name="a", exports={".": {"import": "./dist/index.js"}}),
             "b/package.json": package(dependencies={"a": "*"}),
+            ".husky/pre-commit": "npm test",
         },
-        NPM_INSTALL,
+        f"{NPM_INSTALL} && npm run build",
         "npm run build && npm test",
     ),
     "Cargo with a lock file": ({"Cargo.toml": "", "Cargo.lock": ""}, "cargo fetch --locked", "cargo test"),
@@ -299,6 +300,11 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         CTEST.format(" -DA_BUILD_TESTS=ON -DUTILS=ON"),
     ),
     "CMake in a Python package": ({**UV, "CMakeLists.txt": ""}, "uv sync --locked", PYTEST),
+    "Meson": (
+        {"meson.build": "test('a', a)"},
+        "meson setup meson-build",
+        "meson compile -C meson-build && meson test -C meson-build --print-errorlogs",
+    ),
     "CI builds first": (BUILT | workflow(*BUILD_AND_TEST), NPM_INSTALL, "npm run build && npm test"),
     "GitLab CI": (
         {**BUILT, ".gitlab-ci.yml": "before_script: [npm run build]\nunit:\n  script: npm test"},

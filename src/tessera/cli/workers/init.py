@@ -78,7 +78,7 @@ def init(
     """Create `swarm.toml`, which configures the agents that work on this repository.
 
     Detects how to install dependencies and run tests with uv, Poetry, pip, npm, pnpm, Yarn, Bun, Cargo, Go,
-    CMake and Make, and whether the remote is on GitHub, Gitea or Forgejo. Uses your CI workflows as evidence,
+    CMake, Meson and Make, and whether the remote is on GitHub, Gitea or Forgejo. Uses your CI as evidence,
     and lists what the check does not cover. An existing file is never overwritten. A repository without
     commits gets an empty first commit.
 

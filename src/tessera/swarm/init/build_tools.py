@@ -1,4 +1,4 @@
-"""Detect Cargo, Go and Make."""
+"""Detect Cargo, Go, Meson and Make."""
 
 from __future__ import annotations
 
@@ -47,6 +47,22 @@ def go(directory: Directory) -> Toolchain | None:
         test_commands=("go test", "go build", "go vet"),
         downloads={"GOMODCACHE": "go-modules", "GOCACHE": "go-build"},
         registry_files=(".config/go/env",),
+    )
+
+
+def meson(directory: Directory) -> Toolchain | None:
+    """Return the directory's Meson toolchain, or None if it has no `meson.build`."""
+    if "meson.build" not in directory.files:
+        return None
+    files = (name for name in directory.files if posixpath.basename(name) == "meson.build")
+    has_tests = any(re.search(r"(?m)^\s*test\s*\(", directory.text(name)) for name in files)
+    return Toolchain(
+        name="Meson",
+        program="meson",
+        manifest="meson.build",
+        setup=("meson setup meson-build",),  # Meson makes git ignore the directory
+        check=("meson compile -C meson-build", "meson test -C meson-build --print-errorlogs"),
+        gaps=() if has_tests else ("any tests: meson.build defines none, so the check only builds",),
     )
 
 

@@ -81,7 +81,7 @@ def detect(checkout: Checkout) -> Detected:
 def _toolchains(root: Directory, jobs: Sequence[workflows.Job]) -> list[Toolchain]:
     """Return the toolchains in the order in which their commands run."""
     found = [evidence.apply(toolchain, root, jobs) for toolchain in _toolchains_in(root)]
-    native = cmake.detect(root, jobs)
+    native = cmake.detect(root, jobs) or build_tools.meson(root)
     if not found and not native:  # search for projects such as backend/ and frontend/
         names = {name.partition("/")[0] for name in root.files if name.partition("/")[2] in _MANIFESTS}
         found = [
@@ -100,7 +100,9 @@ def _toolchains(root: Directory, jobs: Sequence[workflows.Job]) -> list[Toolchai
         elif not has_check:
             found += evidence.other_tests(jobs)
         if native:  # it may need the package manager to configure it, as in a Python extension
-            found.append(replace(native, setup=(), check=(), gaps=("the CMake build and its tests",)))
+            found.append(
+                replace(native, setup=(), check=(), gaps=(f"the {native.name} build and its tests",))
+            )
     return [_SUBMODULES, *found] if submodules.FILE in root.files else found
 
 

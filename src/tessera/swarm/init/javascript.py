@@ -12,6 +12,7 @@ from tessera.swarm.init.toolchain import Directory, Toolchain, table
 
 _MANIFEST: Final = "package.json"
 _PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"
+_COMMIT_HOOKS: Final = (".husky/pre-commit", ".githooks/pre-commit", "lefthook.yml")
 _PLACEHOLDER: Final = "no test specified"  # in the test script that `npm init` writes
 
 
@@ -94,13 +95,16 @@ def detect(directory: Directory) -> Toolchain | None:
     run = f"{manager.program} run"
     test = f"{run} test" if manager is _BUN else f"{manager.program} test"  # `bun test` ignores the script
     check = [test] if _has_tests(package) else _member_tests(manager, members)
+    setup = [manager.install_locked if is_locked else manager.install_unlocked]
     if check and _needs_build(directory, package, members):
         check.insert(0, f"{run} build")
+        if any("test" in directory.text(name) for name in _COMMIT_HOOKS):  # they run in the agent's worktree
+            setup.append(check[0])
     return Toolchain(
         name=f"{manager.name} workspace" if members else manager.name,
         program=manager.program,
         manifest=_MANIFEST,
-        setup=(manager.install_locked if is_locked else manager.install_unlocked,),
+        setup=tuple(setup),
         check=tuple(check),
         test_commands=(test, f"{run} test") if check else (),
         path=(f"{directory.in_worktree}/node_modules/.bin",),
