@@ -24,6 +24,9 @@ WITHOUT_JSON = {
     "tessera retention root",
     "tessera retention verifier",
     "tessera land",
+    "tessera tell",
+    "tessera redo",
+    "tessera take-over",
     "tessera top",
     "tessera init",
     "tessera plan",
@@ -252,5 +255,5 @@ def test_hints_reach_subcommands(cli, words: str, hint: str) -> None:
 def test_every_synonym_names_a_command() -> None:
     """Suggestions exist, and no synonym is itself a command."""
     known = {path.removeprefix("tessera ") for path, _ in commands()}
-    assert set(SYNONYMS.values()) <= known
+    assert set("|".join(SYNONYMS.values()).split("|")) <= known
     assert not SYNONYMS.keys() & known

@@ -246,6 +246,15 @@ def test_the_new_branch_is_mentioned_once(project: Project, origin: Path, push: 
     assert message.startswith(f"created the branch tessera-provenance{' on origin' if push else ''}, for")
 
 
+def test_undo_names_every_ref_with_statements(project: Project, cli: InProcess) -> None:
+    refs = (archive.REF, f"refs/heads/{archive.BRANCH}")
+    for ref in refs:
+        project.git("update-ref", ref, "HEAD")
+    project.write_config()
+    output = cli.run("down", "--undo")
+    assert all(f"git update-ref -d {ref}\n" in output for ref in refs)
+
+
 def test_machines(project: Project, origin: Path, tmp_path: Path) -> None:
     """Machines that publish concurrently lose nothing, and a landing that all have signed has one file."""
     shared = archive.file_name("f" * 40, "task")

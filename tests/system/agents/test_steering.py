@@ -7,7 +7,7 @@ import pytest
 import tessera
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
-from tests.system.agents.scripts import Call, Steps, say
+from tests.system.agents.scripts import Call, Say, Steps
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -19,12 +19,13 @@ def test_a_message_interrupts_a_long_command(home: Home, model: Model, program: 
     message = f"Use tabs, {program}."
 
     def endless() -> Steps:
-        while True:
+        while not model.times_seen(message):
             yield (
                 Call("Bash", {"command": command})
                 if program == "claude"
                 else Call("exec_command", {"cmd": command})
             )
+        yield Say("I used tabs.\nDONE")
 
     model.script = endless
     home.run(
@@ -37,7 +38,6 @@ def test_a_message_interrupts_a_long_command(home: Home, model: Model, program: 
             "tessera", "work", "tasks", "--worker", "w", "--once", "--agent", program, "--allow", "all"
         )
         until(lambda: any((path / "started").exists() for path in home.worktrees()), "the command")
-        model.script = say("I used tabs.\nDONE")
         home.run("tessera", "tell", program, message)
         until(lambda: model.times_seen(message), "the message to reach the model", 60)
         (home.path / f"{program}.stop").touch()  # Codex leaves the command running in the background
