@@ -62,13 +62,14 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
             tmux = f"tmux -S {session.socket} list-sessions > /dev/null 2>&1 || echo no tmux"
             yield shell(program, f"({tmux}; echo ${{DUMMY_SECRET:-no secret}}) | tail -2 > one.txt")
             yield shell(program, "git add one.txt && git commit -m 'Add one' && touch committed")
-            yield shell(program, "setsid sleep 600 > /dev/null 2>&1 & sleep 0.2")
+            yield shell(
+                program, "setsid sh -c 'echo $$ > sleeper; exec sleep 600' > /dev/null 2>&1 & sleep 0.2"
+            )
             left.extend(sleepers())
             yield Say("DONE")
 
         def reminded() -> Steps:
-            for process in left:
-                process.kill()
+            yield shell(program, "kill $(cat sleeper) && rm sleeper")
             yield from report("done", "Added one.")
 
         def second() -> Steps:
@@ -91,6 +92,7 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
             "prompt",
             *["command"] * 3,
             "prompt",
+            "command",
         ]
         assert any(kind == "output" and "Add one" in text for kind, text in recorded)
         assert ("message", "DONE") in recorded

@@ -76,7 +76,8 @@ class Ending:
         step = self._unfinished(message) or self._new_answers() or self._judge(message)
         if isinstance(step, str):
             self.forget()
-        self.report = None
+        else:
+            self.report, self._before_reminder = None, ""
         return step
 
     def after_command(self, output: str) -> Report | Park:
@@ -128,10 +129,9 @@ class Ending:
         elif report is None:
             problem, self._before_reminder = _MISSING, self._before_reminder or message
         elif not (problem := _STALE if report.changes != self._changes() else self._doubt(report)):
-            return Report(report.outcome, texts[0] if texts and report.changes else everything)
+            return Report(report.outcome, (report.changes and (report.message or message)) or everything)
         details = f"{problem}\n{fitted(self._redact(task_prompt.bullets(running)), MESSAGE_BYTES_MAX // 2)}"
         if problem in self._reminded or problem == _GIVEN_UP:
-            self._before_reminder = ""
             return self._leave_to_person(details.strip(), everything)
         self._reminded.add(problem)
         return f"{details}\n{task_prompt.REMINDER}"
