@@ -25,7 +25,8 @@ def test_a_message_interrupts_a_long_command(home: Home, model: Model, program: 
                 if program == "claude"
                 else Call("exec_command", {"cmd": command})
             )
-        yield Say("I used tabs.\nDONE")
+        while True:  # the script is replayed with the results of the calls above
+            yield Say("I used tabs.\nDONE")
 
     model.script = endless
     home.run(
