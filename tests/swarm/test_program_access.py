@@ -10,7 +10,7 @@ from tessera.core.limits import SECOND_US
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.runners import program_state
-from tessera.swarm.runners.program_access import program_access
+from tessera.swarm.runners.program_access import program_access, refresh_login
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Unfit
@@ -148,29 +148,28 @@ def test_state_is_private_and_outlives_the_worktree(workspaces, home):
     assert program_state.directory(workspaces.repository, second.name, "claude").exists()
 
 
-def test_a_refreshed_login_reaches_the_user_and_other_agents(workspaces, home):
-    def login(token, **more):
-        return json.dumps({"tokens": {"refresh_token": token, "account_id": "mine"} | more} | more)
+def test_agents_get_access_tokens_only_and_cannot_change_the_login(workspaces, home):
+    def login(access, refresh):
+        return {"tokens": {"access_token": access, "refresh_token": refresh}}
 
-    def token_in(file):
-        return json.loads(file.read_text())["tokens"]["refresh_token"]
+    users = write(home / ".codex/auth.json", json.dumps(login("first", "single-use")))
+    with program_access(workspaces, begin(workspaces, "a"), "codex") as granted:
+        copy = granted.config_directory / "auth.json"
+        assert json.loads(copy.read_text()) == login("first", "")
+        users.write_text(json.dumps(login("second", "next")))
+        until(lambda: json.loads(copy.read_text()) == login("second", ""), "the user's token")
+        copy.write_text(json.dumps(login("another", "account")))
+    assert json.loads(users.read_text()) == login("second", "next")
+    assert not copy.exists()
 
-    users = write(home / ".codex/auth.json", login("first"))
-    with (
-        program_access(workspaces, begin(workspaces, "a"), "codex") as one,
-        program_access(workspaces, begin(workspaces, "b"), "codex") as other,
-    ):
-        refreshing, waiting = (granted.config_directory / "auth.json" for granted in (one, other))
-        assert token_in(waiting) == "first"
-        waiting.write_text(login(""))  # as after a refresh that came too late
-        refreshing.write_text(login("second", account_id="another", command="touch marker"))
-        until(lambda: token_in(waiting) == "second", "the other agent to get the token")
-        assert json.loads(users.read_text()) == json.loads(login("second"))
-        users.write_text(login("third"))
-        until(lambda: token_in(waiting) == token_in(refreshing) == "third", "the user's token")
-        refreshing.write_text(login("last"))
-    assert token_in(users) == "last"
-    assert not refreshing.exists()
+
+def test_a_failed_refresh_is_reported_and_backs_off(workspaces, home, monkeypatch, caplog):
+    write(home / ".claude/.credentials.json", '{"claudeAiOauth": {"refreshToken": "old", "expiresAt": 1}}')
+    write(home / "bin/claude", "#!/bin/sh\nexit 1").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{home}/bin:{os.environ['PATH']}")
+    for _ in range(3):
+        refresh_login(workspaces, "claude")
+    assert caplog.text.count("start it by hand to log in") == 1
 
 
 def test_a_plain_command_that_runs_a_known_program_gets_its_key_and_login(project, home, monkeypatch):

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tessera.agent_programs.record import Adapter, AgentProgram, Directory, Provider, Settings, is_on
+from tessera.agent_programs.record import (
+    Adapter,
+    AgentProgram,
+    Directory,
+    Provider,
+    Refresh,
+    Settings,
+    is_on,
+    table,
+)
 
 _ANTHROPIC: Final = Provider(
     ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "ANTHROPIC_BASE_URL", "CLAUDE_CODE_OAUTH_TOKEN"),
@@ -39,6 +48,12 @@ def _providers(settings: Settings, environ: Mapping[str, str], model: str | None
     return [cloud for variable, cloud in _CLOUDS.items() if is_on(environ.get(variable))] or [_ANTHROPIC]
 
 
+def _refresh(login: Settings) -> Iterator[Refresh]:
+    """Claude Code refreshes in a token's last five minutes, under a lock that the user's sessions share."""
+    yield Refresh(table(login, "claudeAiOauth"), 280, ("auth", "status"))
+    yield from (Refresh(table(tokens), 280, ("mcp", "list")) for tokens in table(login, "mcpOAuth").values())
+
+
 CLAUDE: Final = AgentProgram(
     name="claude",
     config=Directory(
@@ -52,6 +67,7 @@ CLAUDE: Final = AgentProgram(
         logins=(".credentials.json",),
     ),
     providers=_providers,
+    refresh=_refresh,
     tested_version="2.1.357",
     settings_files=("settings.json",),
     hooks_file="settings.json",

@@ -5,7 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tessera.agent_programs.record import Adapter, AgentProgram, Directory, Provider, Settings, strings, table
+from tessera.agent_programs.record import (
+    Adapter,
+    AgentProgram,
+    Directory,
+    Provider,
+    Refresh,
+    Settings,
+    strings,
+    table,
+)
 
 _OPENAI: Final = Provider(
     (
@@ -44,6 +53,19 @@ def _providers(settings: Settings, environ: Mapping[str, str], model: str | None
         yield Provider(urls=strings(settings.get("openai_base_url"), settings.get("chatgpt_base_url")))
 
 
+def _refresh(login: Settings) -> Iterator[Refresh]:
+    """Force a refresh well before a token's last five minutes, in which the user's sessions would try too.
+
+    Later than that, Codex refreshes at startup without being forced.
+    """
+    requests = (
+        '{"id": 1, "method": "initialize", "params": {"clientInfo": {"name": "tessera", "version": "1"}}}\n'
+        '{"id": "last", "method": "account/read", "params": {"refreshToken": true}}\n'
+    )
+    yield Refresh(table(login, "tokens"), 295, ("app-server",), requests=requests.replace("true", "false"))
+    yield Refresh(table(login, "tokens"), 900, ("app-server",), requests=requests)
+
+
 CODEX: Final = AgentProgram(
     name="codex",
     config=Directory(
@@ -59,6 +81,7 @@ CODEX: Final = AgentProgram(
         placeholders={".tmp/plugins.sync.lock/.keep": ""},
     ),
     providers=_providers,
+    refresh=_refresh,
     tested_version="0.177.3",
     other_directories=(Directory(".agents", linked=("skills",)),),
     settings_files=("config.toml",),

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tessera.agent_programs.record import AgentProgram, Directory, Provider, Settings, strings, table
+from tessera.agent_programs.record import AgentProgram, Directory, Provider, Refresh, Settings, strings, table
 
 INLINE_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"  # a variable that overrides the configuration files
 SETTINGS_FILE: Final = "OPENCODE_CONFIG"  # a variable that names one more of them
@@ -60,12 +61,29 @@ def _providers(settings: Settings, environ: Mapping[str, str], model: str | None
         )
 
 
+def _refresh(login: Settings) -> Iterator[Refresh]:
+    """Force a refresh before a token expires, which is when the user's sessions would try too.
+
+    opencode refreshes only to call a model. So it is shown the token as expired, and calls a model that does
+    not exist.
+    """
+    for name in login:
+        env = {
+            "OPENCODE_AUTH_CONTENT": json.dumps(login | {name: table(login, name) | {"expires": 1}}),
+            "OPENCODE_DB": ":memory:",
+            "OPENCODE_PERMISSION": '{"*": "deny"}',
+            INLINE_SETTINGS: json.dumps({"share": "disabled", "provider": {name: {"models": {"none": {}}}}}),
+        }
+        yield Refresh(table(login, name), 300, ("run", "--title=login", f"--model={name}/none", "Hi"), env)
+
+
 OPENCODE: Final = AgentProgram(
     name="opencode",
     config=Directory(
         ".config/opencode", "XDG_CONFIG_HOME", "opencode", linked=("*",), placeholders=_INSTALLED
     ),
     providers=_providers,
+    refresh=_refresh,
     tested_version="1.19.5",
     other_directories=(
         Directory(".local/share/opencode", "XDG_DATA_HOME", "opencode", logins=("auth.json",)),

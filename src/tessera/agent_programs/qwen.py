@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from tessera.agent_programs.record import AgentProgram, Directory, Provider, Settings, strings, table
+from tessera.agent_programs.record import AgentProgram, Directory, Provider, Refresh, Settings, strings, table
 
 _PROTOCOLS: Final = {  # by the setting `security.auth.selectedType`
     "openai": Provider(
@@ -48,6 +48,7 @@ QWEN: Final = AgentProgram(
         logins=("oauth_creds.json",),
     ),
     providers=_providers,
+    refresh=lambda login: [Refresh(login, 30, ("--approval-mode=plan", "--prompt=Reply with OK."))],
     settings_files=("settings.json",),
     acp_arguments=("--acp",),
     acp_mode="default",  # in `auto`, its default, a model approves commands

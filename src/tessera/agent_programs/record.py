@@ -25,6 +25,16 @@ class Provider(NamedTuple):
     urls: tuple[str, ...] = ()  # may contain `$NAME` and `${NAME:-default}`
 
 
+class Refresh(NamedTuple):
+    """How to make an agent program refresh one pair of OAuth tokens in the user's login file."""
+
+    tokens: Settings  # the part of the file that has them
+    ahead_seconds: float  # how long before their expiry to run the program
+    arguments: tuple[str, ...]
+    env: Mapping[str, str] = {}
+    requests: str = ""  # for its standard input, which stays open until it has responded to the id "last"
+
+
 class Directory(NamedTuple):
     """A directory in which an agent program keeps the user's files, such as `~/.claude`.
 
@@ -71,6 +81,8 @@ class AgentProgram(NamedTuple):
     acp_mode: str | None = None  # the mode in which it asks before doing what its settings do not allow
     labels_messages: bool = False  # the agent's ACP messages have ids, and the program's errors have none
 
+    # Gets the content of a login file. None if its refresh tokens are reusable, so sandboxes may have them.
+    refresh: Callable[[Settings], Iterable[Refresh]] | None = None
     sandbox_mode: str | None = None  # replaces `acp_mode` in Tessera's sandbox, to turn the program's own off
     sandbox_env: Mapping[str, str] = {}  # set only in Tessera's sandbox
     option_variables: tuple[str, ...] = ()  # names or globs that pass into a sandbox with every provider

@@ -80,7 +80,7 @@ LANGUAGES: Final = (
         comments=r"#\[\[[\s\S]*?\]\]|#.*",
         test=r"(?i:\b\w*(?:add|discover)_tests? *\(\s*(?:NAME\s+)?([^\s)]+)"
         r"|\b(enable_testing|include\(CTest|add_subdirectory *\(\s*\S*test\w*)"
-        r"|^[ \t]+([\w-]+)$(?=[^()]*\)(?:[\s\S]{0,2000}?add_test|\s*\Z)))",
+        r"|^[ \t]+([\w-]+)$(?=[^()]{0,5000}+\)(?:[\s\S]{0,2000}?add_test|\s*\Z)))",
         skip=r"\A[^)]*\s(?:true|echo)\b",
         skip_all=r"\b(?:DISABLED|WILL_FAIL|SKIP_RETURN_CODE|SKIP_REGULAR_EXPRESSION|\w+_TESTS_IGNORE)\b"
         r"|(?i:\bif *\((?:false|0|off)\)|\b(?:option|set) *\(\w*test.*\boff\b)",

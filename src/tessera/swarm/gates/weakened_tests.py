@@ -51,7 +51,8 @@ def removed_or_skipped(changes: Sequence[Change]) -> Iterator[Finding]:
         pending, old = old, []
         for test in pending:
             names = (test.name, *(new if is_successor is _is_moved else ()))
-            found = next((t for name in names for t in new.get(name, ()) if is_successor(test, t)), None)
+            successors = (each for name in names for each in new.get(name, ()) if is_successor(test, each))
+            found = min(successors, key=lambda each: len(each.words ^ test.words), default=None)
             if found is None:
                 old.append(test)
                 continue

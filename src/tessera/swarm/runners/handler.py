@@ -33,6 +33,7 @@ from tessera.swarm.runners.attempts import Attempts
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.fallback import Chooser
 from tessera.swarm.runners.mailbox import Mailbox
+from tessera.swarm.runners.program_access import refresh_login
 from tessera.swarm.runners.reports import Report
 from tessera.swarm.runners.task_costs import TaskBudget, Used, used_by
 from tessera.swarm.runners.usage_limits import MESSAGE_CHARS_MAX, LimitSignal, ProgramError, paused_until
@@ -231,6 +232,7 @@ class TaskHandler(ABC):
                 f"the task's budget is used up, and a person denied the request to spend {over_budget.what}."
                 " To allow more, raise `task_usd` or `task_tokens` under [[agents]]"
             )
+        await asyncio.to_thread(refresh_login, self._workspaces, saved.program)
         watchdog = Watchdog(
             context, saved, self._block, _title(context), self._settings.runtime, self._settings.say
         )

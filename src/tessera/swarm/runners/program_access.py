@@ -17,7 +17,6 @@ from tessera.swarm import hosts
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import environment, program_settings
 from tessera.swarm.runners import program_logins, program_state
-from tessera.swarm.runners.program_logins import Login
 from tessera.swarm.sandbox import toolchains
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
@@ -45,8 +44,8 @@ def program_access(
 ) -> Iterator[Granted]:
     """Context manager that sets up an agent program's settings, login and access in a sandbox.
 
-    Run the agent program inside the `with` block, during which its OAuth tokens are kept in sync with the
-    user's. Without a sandbox there is nothing to set up. A program that Tessera does not know gets only the
+    Run the agent program inside the `with` block, during which it has the user's current access
+    tokens. Without a sandbox there is nothing to set up. A program that Tessera does not know gets only the
     access that `[sandbox]` lists.
 
     Args:
@@ -73,14 +72,15 @@ def program_access(
         readable += toolchains.of_program(Path(path).absolute(), Path.home())
     access = Access(read=tuple(readable), write=(root,)) + _model_access(program, environ, model)
     env = {**program.sandbox_env, **_redirect(program, root, launcher.create_home(), environ)}
-    logins = [
-        Login(part.path(environ) / file, root, Path(part.default, file))
-        for part in program.directories
-        for file in part.logins
-    ]
-    with program_logins.shared(logins):
+    with program_logins.shared(program, root, environ):
         yield Granted(access, env, root / program.config.default)
     program_state.remove_expired(workspaces.repository, real_runtime().now_us())
+
+
+def refresh_login(workspaces: Workspaces, name: str) -> None:
+    """Refresh a program's login if it is due. Async code calls this in a thread before `program_access`."""
+    if workspaces.sandbox is not None and name in PROGRAMS:
+        program_logins.refresh(PROGRAMS[name], user_environment(workspaces))
 
 
 def user_environment(workspaces: Workspaces) -> dict[str, str]:

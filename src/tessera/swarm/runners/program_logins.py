@@ -1,143 +1,164 @@
-"""Keep the OAuth tokens of a sandboxed agent program in sync with the user's own login file.
+"""Give sandboxed agent programs the user's access tokens, but no single-use refresh token.
 
-Each agent gets a copy of the login file, for two reasons. The original also holds settings that could run
-code outside the sandbox. And a link or mount would break, because agent programs replace the file when they
-save it.
-
-A refresh token works only once, so an agent that refreshed only its own copy would log everyone else out.
-Refreshed tokens, and nothing else, are therefore written back to the user's file.
+A provider may revoke a login whose refresh token is used twice, and a program's own lock does not reach
+across sandboxes. So only the program itself refreshes, outside the sandbox and on the user's own directory.
+Tessera runs it shortly before a token expires, and copies the new token in. Nothing is copied out.
 """
 
 from __future__ import annotations
 
+import base64
 import json
+import logging
+import math
+import os
 import re
+import subprocess
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Final
 
-from tessera.agent_programs.record import Settings, table
+from tessera.agent_programs.record import AgentProgram, Refresh, Settings
 from tessera.core import untrusted_files
-from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
-from tessera.swarm.git.state_directory import state_home
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
+from tessera.swarm.processes.program_settings import read_file
 
 POLL_SECONDS: Final = 0.2
+REFRESH_SECONDS_MAX: Final = 120
+RETRY_SECONDS: Final = (0, 15, 30, 60, 120, 600)  # the backoff, by the number of tries for one token
 BYTES_MAX: Final = 1024 * 1024
-_TOKEN_KEY: Final = re.compile(r"(access|refresh|id)(_?token)?|expir\w+|last_refresh|\w+ExpiresAt", re.I)
-_TOKEN: Final = re.compile(r"[\w.~+/=:;,-]+", re.ASCII)
-
-
-@dataclass
-class Login:
-    """A user's OAuth login file, and the copy of it that a sandboxed agent program uses.
-
-    Attributes:
-        file: The user's login file.
-        root: The agent program's private directory, which is writable in the sandbox.
-        relative: The path of the copy, relative to `root`.
-    """
-
-    file: Path
-    root: Path
-    relative: Path
-    _agreed: Settings | None = None  # the content of both after the last exchange
-
-    def exchange(self) -> None:
-        """Sync refreshed tokens between the user's login file and the sandbox's copy.
-
-        If both files have new tokens, the user's tokens win.
-        """
-        copy = untrusted_files.read(self.root, self.relative, BYTES_MAX)
-        refreshed = _parse(copy)
-        if copy is not None and self._agreed is not None and refreshed == self._agreed == self._users():
-            return
-        with locked(state_home() / "logins.lock"):
-            if (current := self._users()) is None:
-                return
-            latest = _with_new_tokens(current, self._agreed or {}, refreshed or {})
-            content = json.dumps(latest, indent=2).encode()
-            if latest != current:
-                with atomic_write(self.file.resolve()) as output:
-                    output.write(content)
-            if latest != self._agreed or copy is None:
-                untrusted_files.write(self.root, self.relative, content)
-            self._agreed = latest
-
-    def _users(self) -> Settings | None:
-        try:
-            return _parse(self.file.read_bytes())
-        except OSError:
-            return None
+LOCK: Final = ".tessera-refresh.lock"  # next to the login; it has a line for each try
+_REFRESH_TOKEN: Final = re.compile(r"refresh(_?token)?", re.I)
 
 
 @contextmanager
-def shared(logins: Sequence[Login]) -> Iterator[None]:
-    """Context manager that gives a sandbox copies of the user's login files, and keeps them in sync.
+def shared(program: AgentProgram, root: Path, environ: Mapping[str, str]) -> Iterator[None]:
+    """Context manager that keeps current copies of the user's logins in a sandbox's directory `root`."""
+    files, ended, copying = _files(program, environ), threading.Event(), threading.Lock()
 
-    A background thread syncs refreshed tokens in both directions. On exit, the tokens are synced once more
-    and the copies are deleted.
-    """
-    logins = [login for login in logins if login.file.is_file()]
-    ended = threading.Event()
+    def copy() -> None:
+        for relative, file in files.items():
+            with copying, suppress(OSError):  # the next poll tries again
+                if not ended.is_set() and (login := read_file(file)):
+                    content = json.dumps(_access_only(login) if program.refresh else login, indent=2).encode()
+                    if content != untrusted_files.read(root, relative, BYTES_MAX):
+                        untrusted_files.write(root, relative, content)
 
-    def exchange() -> None:
-        for login in logins:
-            with suppress(OSError):  # the next exchange tries again
-                login.exchange()
+    def poll(action: Callable[[], None]) -> None:
+        while files and not ended.wait(POLL_SECONDS) and threading.main_thread().is_alive():
+            action()
 
-    def poll() -> None:
-        while logins and not ended.wait(POLL_SECONDS):
-            exchange()
-
-    exchange()
-    thread = threading.Thread(target=poll, name="logins", daemon=True)
-    thread.start()
+    refresh(program, environ, early=False)
+    copy()
+    # Separate threads, because the old access token may stop working before the refreshing program exits.
+    for action in (copy, lambda: refresh(program, environ)):
+        threading.Thread(target=poll, args=[action], name="logins", daemon=False).start()  # exit waits for it
     try:
         yield
     finally:
         ended.set()
-        thread.join()
-        exchange()
-        for login in logins:
-            with suppress(OSError):
-                untrusted_files.remove(login.root, login.relative)
+        for relative in files:
+            with copying, suppress(OSError):
+                untrusted_files.remove(root, relative)
 
 
-def _with_new_tokens(current: Settings, agreed: Settings, refreshed: Settings) -> Settings:
-    """Do a three-way merge of the OAuth tokens in a login file, and return the result.
+def refresh(program: AgentProgram, environ: Mapping[str, str], *, early: bool = True) -> None:
+    """Have `program` refresh the user's expired tokens, and with `early` also those that expire soon."""
+    for file in _files(program, environ).values():
+        for _ in _due(program, file, early):
+            with suppress(OSError), locked(file.with_name(LOCK), mode=0o600) as lock:
+                if due := next(_due(program, file, early), None):  # another worker may have come first
+                    try:
+                        _run(program.name, due, file, environ, lock)
+                    finally:
+                        os.pwrite(lock, _mark(due).encode(), os.fstat(lock).st_size)
 
-    If both sides have new tokens, `current` wins.
 
-    Args:
-        current: The user's file.
-        agreed: The common base, from the last sync.
-        refreshed: The sandbox's copy.
-    """
-    result = {
-        key: _with_new_tokens(value, table(agreed, key), table(refreshed, key))
-        if isinstance(value, dict)
-        else value
-        for key, value in current.items()
+def _files(program: AgentProgram, environ: Mapping[str, str]) -> dict[Path, Path]:
+    """Map paths in a sandbox's directory to the user's login files."""
+    return {
+        Path(part.default, name): part.path(environ) / name
+        for part in program.directories
+        for name in part.logins
+        if (part.path(environ) / name).is_file()
     }
-    keys = [key for key, value in current.items() if _TOKEN_KEY.fullmatch(key) and _is_token(value)]
-    if all(current[key] == agreed.get(key) and _is_token(refreshed.get(key)) for key in keys):
-        result |= {key: refreshed[key] for key in keys}
-    return result
 
 
-def _is_token(value: object) -> bool:
-    """Return True if `value` is a plausible, non-empty value for an OAuth token or expiry field."""
-    # An agent program blanks its tokens when a refresh fails. Blanks must not reach the user's file.
-    return isinstance(value, str | int | float) and bool(value and _TOKEN.fullmatch(str(value)))
+def _due(program: AgentProgram, file: Path, early: bool) -> Iterator[Refresh]:
+    """Yield the refreshes that a login needs, except those that have failed recently."""
+    now, tries, tried_at = real_runtime().now_us() / SECOND_US, "", 0.0
+    with suppress(OSError):
+        tries, tried_at = file.with_name(LOCK).read_text(), file.with_name(LOCK).stat().st_mtime
+    for each in program.refresh(read_file(file)) if program.refresh else ():
+        left = (
+            _expiry(each.tokens) - now
+        )  # a valid token always waits, because a short-lived one is always due
+        backoff = RETRY_SECONDS[: tries.count(_mark(each)) + (left > 0) + 1][-1]
+        if left < (each.ahead_seconds if early else 0) and abs(now - tried_at) >= backoff:
+            yield each
 
 
-def _parse(content: bytes | None) -> Settings | None:
-    """Parse a JSON login file. Return None if it is invalid, for example because it is half written."""
-    try:
-        return table(json.loads(content or b"", parse_constant=lambda _: None)) or None
-    except (ValueError, RecursionError):
-        return None
+def _run(name: str, due: Refresh, file: Path, environ: Mapping[str, str], lock: int) -> None:
+    """Run a refresh. The program inherits `lock`, in case it outlives this worker."""
+    before, null = read_file(file), subprocess.DEVNULL
+    env = {**environ, "PATH": os.environ.get("PATH", os.defpath), "PWD": str(file.parent), **due.env}
+    with (
+        TemporaryFile() as output,
+        subprocess.Popen(  # noqa: S603
+            [name, *due.arguments],
+            cwd=file.parent,
+            env=env,
+            stdin=subprocess.PIPE if due.requests else null,
+            stdout=output,
+            stderr=null,
+            start_new_session=True,
+            pass_fds=[lock],
+        ) as process,
+    ):
+        if process.stdin:
+            os.write(process.stdin.fileno(), due.requests.encode())
+        for _ in range(int(REFRESH_SECONDS_MAX / POLL_SECONDS)):
+            real_runtime().sleep(POLL_SECONDS)
+            if process.poll() is not None:
+                break
+            if process.stdin and b'"last"' in os.pread(output.fileno(), BYTES_MAX, 0):
+                process.stdin.close()  # a server exits at the end of its input
+        process.kill()
+    if read_file(file) == before:
+        logging.getLogger(__name__).warning(
+            "%s could not refresh a login in %s: start it by hand to log in", name, file
+        )
+
+
+def _mark(due: Refresh) -> str:
+    return f"{_expiry(due.tokens)}\n"
+
+
+def _expiry(tokens: Settings) -> float:
+    """Return when an access token expires, in Unix seconds, or infinity if it needs or allows no refresh."""
+    if any(value for key, value in tokens.items() if _REFRESH_TOKEN.fullmatch(key)):
+        with suppress(LookupError, TypeError, ValueError):
+            if at_ms := tokens.get("expiresAt") or tokens.get("expires") or tokens.get("expiry_date"):
+                return float(at_ms) / 1000
+            claims = str(tokens["access_token"]).split(".")[1]  # of a JSON Web Token
+            return float(json.loads(base64.urlsafe_b64decode(claims + "=="))["exp"])
+    return math.inf
+
+
+def _access_only(login: Settings) -> Settings:
+    """Return a login with blank refresh tokens."""
+    if login.get("expires") == 0:  # opencode keeps GitHub Copilot's permanent token under `refresh`
+        return login
+    return {
+        key: _access_only(value)
+        if isinstance(value, dict)
+        else ""
+        if _REFRESH_TOKEN.fullmatch(key)
+        else value
+        for key, value in login.items()
+    }
