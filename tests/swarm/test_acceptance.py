@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from tessera import Tessera
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.runtime import real_runtime
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.lifecycle import tasks
+from tessera.swarm.runners.dependency_gate import Gate
 from tessera.swarm.supervisor import summary
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
+from tessera.testing import World
+from tests.support.swarm_store import SampleSwarm
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import QUEUE, Swarm
@@ -39,8 +45,9 @@ def tally(project: Project) -> str:
         (NOTHING, "accept a", "1 landed, 1 finished without changes"),
         (UNDONE, "accept land:a", "1 landed, 1 finished without changes"),
         (NOTHING, "accept a --refuse", "1 failed, 1 blocked"),
+        (NOTHING, "redo a 'It is not.'", "2 landed"),
     ],
-    ids=["accepted", "empty-diff", "refused"],
+    ids=["accepted", "empty-diff", "refused", "sent-back"],
 )
 def test_a_dependent_waits_for_the_decision(
     project: Project, swarm: Swarm, cli: InProcess, script: str, command: str, expected: str
@@ -141,3 +148,20 @@ def test_only_a_report_is_ticked_without_acceptance(project: Project, swarm: Swa
     swarm.drain(tick=True)
     assert project.git("show", "main:PLAN.md").count("[x]") == 2
     assert tally(project) == "2 finished without changes"
+
+
+def test_a_refusal_that_retention_removes_does_not_become_an_acceptance(store: Tessera, world: World) -> None:
+    swarm = SampleSwarm(store, QUEUE)
+    first = swarm.start(swarm.add("First"))
+    tasks.enqueue_landing(store, QUEUE, first, "First", [])
+    swarm.submit(first, {"answer": "", "branch": None, "outcome": "done"})
+    lease = store.claim(swarm.landings, "lander")
+    store.submit(lease.task_id, lease.fencing_token, {"landed": None, "why": "No."}, "refused")
+    swarm.submit(swarm.start(swarm.add("The newest result is kept")), {})
+    second = swarm.add("Second", [first])
+    store.set_retention("tasks", swarm.landings, 1)
+    world.pass_seconds(2 * 86_400)
+    store.remove_expired()
+    context = Mock(lease=store.claim(QUEUE, "agent"), handover=store.handover(second))
+    handler = Gate(store, Mock(), has_lander=True).guard(AsyncMock())
+    assert "changed nothing" in repr(asyncio.run(handler(context.lease, context)))

@@ -226,8 +226,8 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     swarm.step()
     assert team.pull(number)["state"] == "closed"
     cli.run("retry", "land:again1:a")
-    (row,) = (line for line in cli.run("status").splitlines() if "pull request http" in line)
-    assert (row.split()[:2], row.split()[-1]) == (["Do", "a"], "a")
+    (row,) = (line for line in cli.run("status").splitlines() if pull["html_url"] in line)
+    assert (row.split()[:2], row.split()[-1]) == ([f"#{number}", "waiting"], "a")
     assert swarm.reach("a", "an answer")["state"] == "open"
     (question,) = store.questions(open=True).questions
     store.answer(question.question_id, "retry")

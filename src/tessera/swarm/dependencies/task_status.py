@@ -75,7 +75,7 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
 
 def tally(tasks: Iterable[UserTask]) -> str:
     """Return the number of tasks with each status, such as "3 landed, 1 failed"."""
-    counts = Counter(task.status for task in tasks if task.status is not Status.REPLACED)
+    counts = Counter[Status](task.status for task in tasks if task.status is not Status.REPLACED)
     return ", ".join(f"{counts[status]:,} {status}" for status in Status if counts[status]) or "no tasks"
 
 
