@@ -375,6 +375,8 @@ def test_what_the_check_leaves_out_is_listed(repository: Repository) -> None:
     )
     assert "# Not covered: npm run lint\n" in (repository.path / config.FILE).read_text()
     assert "Not covered: npm" not in repository.init("--print", "--check", "npm run lint && npm test")
+    repository.commit(workflow(uses="team/shared/ci.yml@v1"))
+    assert "Not covered: the workflow 'team/shared/ci.yml'" in repository.init("--print")
 
 
 def test_a_command_as_the_agent(repository: Repository) -> None:

@@ -82,10 +82,11 @@ def other_tests(jobs: Sequence[Job]) -> list[Toolchain]:
 
 
 def not_covered(check: str, jobs: Sequence[Job]) -> Iterator[str]:
-    """Yield the services and the verifying commands of CI that `check` does not name."""
+    """Yield the services, external workflows and verifying commands of CI that `check` does not name."""
     covered = {_canonical(re.sub(r"^(\w+=\S* )+", "", part.strip("() "))) for part in check.split("&&")}
     for job in jobs:
         yield from (f"tests that need the service {name!r}" for name in job.services)
+        yield from (f"the workflow {name.split('@')[0]!r}" for name in job.calls if "@" in name)
         uses_cmake = "ctest" in check and any(step.command.startswith("cmake") for step in job.steps)
         for step in job.steps:
             command = _canonical(step.command)

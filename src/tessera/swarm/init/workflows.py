@@ -37,6 +37,7 @@ class Job(NamedTuple):
     file: str
     steps: list[Step]
     services: list[str]  # containers, such as a database
+    calls: list[str]  # reusable workflows
 
 
 def read(root: Directory) -> Iterator[Job]:
@@ -50,7 +51,10 @@ def read(root: Directory) -> Iterator[Job]:
                     steps = list(_steps(workflow, job))
                     uses_tox = any(_RUNS_TOX.match(step.command) for step in steps)
                     yield Job(
-                        file, [*steps, *(_tox(root) if uses_tox else ())], _strings(job.get("services"))
+                        file,
+                        [*steps, *(_tox(root) if uses_tox else ())],
+                        _strings(job.get("services")),
+                        _strings(job.get("uses")),
                     )
 
 
