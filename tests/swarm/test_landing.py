@@ -51,6 +51,8 @@ def test_branches_land_or_are_sent_back(project: Project, cli: InProcess) -> Non
         project.git("checkout", "--quiet", "README")
 
         cli.run(*WORK, "--drain")
+        until(lambda: project.store.task("land:again1:breaks").park_reason, "the undone work to ask")
+        cli.run("accept", "breaks")
         again = [f"land:again1:{name}" for name in ("second", "breaks")]
         until(lambda: all(project.outputs(name) for name in [*again, "land:readme"]), "all to land")
         assert project.store.task("land:again1:second").brief["alone"] == ["path:a.txt"]
