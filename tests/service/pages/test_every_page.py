@@ -55,6 +55,22 @@ def test_every_page_renders_and_markup_stays_text(
         assert re.search(TEXTS, texts[path]), path
 
 
+def test_every_link_stays_under_a_proxys_base_path(service, values, ui_client):
+    client = ui_client(service.admin)
+    client.http.headers["x-forwarded-prefix"] = "/tools/tessera/"
+    pages = [
+        each for each in read_all(client, values).values() if "html" in each.headers.get("content-type", "")
+    ]
+    links = {link for page in pages for link in re.findall(r'(?<!value)="(/[^"]*)"', page.text)}
+    assert len(links) > 100
+    assert [link for link in links if link.count("/tools/tessera/") != 1] == []
+    assert client.http.get("/").headers["location"] == "/tools/tessera/admin/swarm"
+    for forged in ("//example.org", '/"><b'):
+        assert (
+            client.http.get("/", headers={"x-forwarded-prefix": forged}).headers["location"] == "/admin/swarm"
+        )
+
+
 @pytest.mark.parametrize(
     "grant", [OWN, {"scopes": ["agent:runtime"], "workspace_id": "ws_1"}], ids=["queue", "workspace"]
 )

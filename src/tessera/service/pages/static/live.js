@@ -115,7 +115,8 @@
 
   // Waits for changes and refreshes the page. A hidden or paused page holds no connection.
   async function follow() {
-    const address = document.body.classList.contains("signed") ? "/admin/live" : "/board/live";
+    const area = document.body.classList.contains("signed") ? "admin" : "board";
+    const address = new URL(`../${area}/live`, document.querySelector("script[src*='/pages/live']").src).pathname;
     let version = document.body.dataset.version, refreshedAt = performance.now();
     for (;;) {
       let rest = REST_MS;

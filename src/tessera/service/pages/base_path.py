@@ -1,0 +1,31 @@
+"""Serve the web UI under the path that a reverse proxy has stripped and reports in `X-Forwarded-Prefix`.
+
+Pages are rendered with paths from the root, which get the prefix here. Templates escape quotes in all data,
+so only real attributes match. Pages are never cached, so a forged header affects only its sender.
+"""
+
+from __future__ import annotations
+
+import gzip
+import re
+from typing import Final
+
+from tessera.service.request import Request
+from tessera.service.responses import Response
+
+_PREFIX: Final = re.compile(rb"(/[\w~-][\w.~-]*)+")
+_LINK: Final = re.compile(rb'\s(?:href|src|action)="(?=/(?!/))')
+
+
+def applied(request: Request, response: Response) -> Response:
+    """Return `response` with the request's base path, if any, in its links and its redirect."""
+    prefix = (request.headers.single(b"x-forwarded-prefix") or b"").rstrip(b"/")
+    if not _PREFIX.fullmatch(prefix):
+        return response
+    known, body = dict(response.headers), response.body
+    if known.get(b"content-type", b"").startswith(b"text/html"):
+        is_gzipped = b"content-encoding" in known
+        body = _LINK.sub(lambda link: link[0] + prefix, gzip.decompress(body) if is_gzipped else body)
+        body = gzip.compress(body, 1) if is_gzipped else body
+    headers = [(name, prefix + value if name == b"location" else value) for name, value in response.headers]
+    return Response(response.status, headers, body, response.code)
