@@ -19,8 +19,8 @@ from tessera.access import sign_in_links
 from tessera.access.grants import OWNER, Caller
 from tessera.access.key_lookup import digest
 from tessera.access.keys import caller_for
-from tessera.core import trace_context
-from tessera.core.errors import InvalidRequest, ScopeDenied
+from tessera.core import key_files, trace_context
+from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized
 from tessera.core.install_hints import HOW_TO_GET_POSTGRES
 from tessera.core.limits import SECOND_US
 from tessera.core.progress import ProgressCallback, ignore_progress
@@ -330,7 +330,7 @@ class LocalTransport:
         self._engine = engine
         self._runtime = runtime
         self._keeper = keeper
-        self._secret_sha256 = secret_sha256
+        self._secret_sha256, self._key_file = secret_sha256, ""
         self._owner = structs.replace(OWNER, is_agent=is_agents_process())
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
@@ -368,9 +368,11 @@ class LocalTransport:
 
     def as_key(self, secret: str) -> LocalTransport:
         """Return a transport to the same store that authenticates with the given API key."""
-        return LocalTransport(
+        other = LocalTransport(
             self._engine, self._runtime, self._keeper, digest(secret), self._log, self._poll_seconds
         )
+        other._key_file = secret.path if isinstance(secret, key_files.FileKey) else ""
+        return other
 
     @property
     def runtime(self) -> Runtime:
@@ -433,7 +435,13 @@ class LocalTransport:
         secret = self._secret_sha256
         if secret is None:
             return self._owner
-        caller: Caller = self._engine.read(caller_for, secret)
+        try:
+            caller: Caller = self._engine.read(caller_for, secret)
+        except Unauthorized:
+            if not (rotated := key_files.read_again(self._key_file)):
+                raise
+            self._secret_sha256 = digest(rotated)
+            caller = self._engine.read(caller_for, self._secret_sha256)
         return structs.replace(caller, is_agent=True) if self._owner.is_agent else caller
 
 

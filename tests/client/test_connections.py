@@ -200,7 +200,7 @@ def test_a_silent_server_causes_a_read_timeout(server: Server, connect, monkeypa
 def test_certificates_are_verified(server: Server, connect, tmp_path, monkeypatch) -> None:
     """Nothing is sent to a server with another name or an unknown authority."""
     other_name = server.url.replace("localhost", "127.0.0.1").replace("bücher", "other")
-    assert _error_of(connect(other_name), "not trusted").definite
+    assert _error_of(connect(other_name), "for another name").definite
     monkeypatch.delenv("SSL_CERT_FILE")
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
     assert _error_of(connect(server.url), "set SSL_CERT_FILE").definite

@@ -68,8 +68,9 @@ def test_requests_match_httpx(fake_server, http_response, world: World, operatio
         (b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: 2\r\n\r\n{}", "DecodingError"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}" * 2, ""),
         (b"HTTP/1.1 101 X\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n", "RemoteProtocolError"),
+        (b"HTTP/1.1 200 OK\r\nVia: one,\r\n two\r\nContent-Length: 2\r\n\r\n{}", ""),
     ],
-    ids=map(str, range(12)),
+    ids=map(str, range(13)),
 )
 def test_responses_are_parsed_as_in_httpx(fake_server, world: World, response: bytes, failure: str) -> None:
     """All clients handle each framing and encoding, and a missing response, in the same way."""

@@ -6,7 +6,6 @@ import asyncio
 import base64
 import hmac
 from dataclasses import KW_ONLY, dataclass
-from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
 from typing import Final
 
@@ -17,6 +16,7 @@ from tessera.alerts.rules_file import Channel
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.names import VERSION
 from tessera.core.proxies import is_loopback, proxy_for
+from tessera.core.retry_after import delay_seconds
 
 TIMEOUT_SECONDS: Final = 20.0  # Standard Webhooks recommends 15 to 30
 RETRY_AFTER_SECONDS_MAX: Final = 86_400
@@ -138,12 +138,7 @@ class WebhookTransport:
 
 def _delay_seconds(retry_after: str, now_seconds: int) -> int:
     """Parse a `Retry-After` header, which holds seconds or an HTTP date. Return 0 if it is invalid."""
-    try:
-        date = parsedate_tz(retry_after)
-        seconds = int(retry_after) if date is None else mktime_tz(date) - now_seconds
-    except (ValueError, OverflowError):
-        return 0
-    return max(0, min(seconds, RETRY_AFTER_SECONDS_MAX))
+    return min(delay_seconds(retry_after, now_seconds) or 0, RETRY_AFTER_SECONDS_MAX)
 
 
 def signature(secret: bytes, message_id: str, at_seconds: int, body: bytes) -> str:

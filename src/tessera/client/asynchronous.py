@@ -151,6 +151,8 @@ class AsyncHttpTransport:
             try:
                 return self.wire.decode(sent, await self._connections.current().exchange(sent))
             except TesseraError as error:
+                if self.wire.rotate_key(sent, error):
+                    continue
                 pause = self.retry_policy.pause(error, sent.repeatable, tried, self.runtime.uniform)
                 if pause is None:
                     if is_in_doubt and isinstance(error, Unavailable | RateLimited):

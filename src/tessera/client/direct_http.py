@@ -136,6 +136,7 @@ class Reply:
 
     def __init__(self) -> None:
         self._parser = HttpResponseParser(self)
+        self._parser.set_dangerous_leniencies(lenient_headers=True)  # RFC 9112 has clients accept folding
         self._has_headers = False  # the headers of the final response are complete
         self.status = 0
         self.headers: dict[str, str] = {}
@@ -181,7 +182,7 @@ class Reply:
         self.headers = {}
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        key, text = name.decode("latin-1").lower(), value.decode("latin-1")
+        key, text = name.decode("latin-1").lower(), value.decode("latin-1").strip()
         self.headers[key] = f"{self.headers[key]}, {text}" if key in self.headers else text
 
     def on_headers_complete(self) -> None:

@@ -23,7 +23,7 @@ from msgspec.structs import astuple
 
 from tessera import models
 from tessera.client.retries import repeatable
-from tessera.core import trace_context
+from tessera.core import key_files, retry_after, trace_context
 from tessera.core.errors import (
     REGISTRY,
     InvalidRequest,
@@ -33,11 +33,11 @@ from tessera.core.errors import (
     Unavailable,
     from_problem,
 )
-from tessera.core.limits import BLOB_BYTES_MAX
+from tessera.core.limits import BLOB_BYTES_MAX, SECOND_US
 from tessera.core.models import Model
 from tessera.core.names import OTHER_BRIEFS, VERSION
 from tessera.core.runtime import Runtime
-from tessera.core.text_decoding import setting
+from tessera.core.text_decoding import NotText, setting
 from tessera.surface import SURFACE, Row
 
 KEY_VARIABLE: Final = "TESSERA_KEY"
@@ -69,9 +69,10 @@ _HEADER_NAMES: Final = {
 class Key:
     """An API key whose `repr` hides the secret, keeping it out of logs and tracebacks."""
 
-    __slots__ = ("_secret",)
+    __slots__ = ("_secret", "file")
 
     def __init__(self, secret: str) -> None:
+        self.file = secret.path if isinstance(secret, key_files.FileKey) else ""
         secret = secret.strip()
         if not _KEY.fullmatch(secret):
             raise InvalidRequest("the API key must be 1 to 512 visible ASCII characters")
@@ -86,7 +87,7 @@ class Key:
 
 
 def key_or_none(secret: str | None) -> Key | None:
-    """Return the given API key, or by default the key in `TESSERA_KEY`.
+    """Return the given API key, or by default the key in `TESSERA_KEY` or else in `TESSERA_KEY_FILE`.
 
     Return None if there is no key. This is not an error, because the `health` operation needs no key.
 
@@ -96,6 +97,12 @@ def key_or_none(secret: str | None) -> Key | None:
     if secret is None:
         secret = setting(os.environ.get(KEY_VARIABLE, "")) or None
         secret = None if secret == f"${{{KEY_VARIABLE}}}" else secret
+    if secret is None and (path := setting(os.environ.get("TESSERA_KEY_FILE", ""))):
+        try:
+            secret = key_files.read(path)
+        except (OSError, NotText) as error:  # the variable's value is not shown, in case it is a key
+            why = error.strerror if isinstance(error, OSError) else error
+            raise InvalidRequest(f"cannot read the file in TESSERA_KEY_FILE: {why}") from None
     return None if secret is None else Key(secret)
 
 
@@ -141,6 +148,15 @@ class Wire:
         """Return a copy that uses another API key."""
         return Wire(self.url, Key(secret), self._runtime)
 
+    def rotate_key(self, sent: Sent, error: TesseraError) -> bool:
+        """If `error` rejects a key whose file now has another, put that one into `sent` and return True."""
+        file = self._key.file if self._key is not None and isinstance(error, Unauthorized) else ""
+        if not _KEY.fullmatch(secret := key_files.read_again(file)):
+            return False
+        self._key, rejected = Key(secret), sent.headers["Authorization"]
+        sent.headers["Authorization"] = self._key.header()
+        return sent.headers["Authorization"] != rejected
+
     def request(self, operation: str, document: bytes, body: bytes | BinaryIO = b"") -> Sent:
         """Build the request for an operation. Raise `InvalidRequest` if it cannot be expressed in HTTP."""
         row = SURFACE[operation]
@@ -177,9 +193,11 @@ class Wire:
         """Decode an HTTP response into the operation's response model, or raise the error that it reports."""
         row, status, headers, content = sent.row, received.status, received.headers, received.content
         if status == 204:
-            return models.Empty(retry_after_seconds=_retry_after(headers) or 1)
+            return models.Empty(retry_after_seconds=self._retry_after(headers) or 1)
         if not 200 <= status < 300:
-            error = _error_from_response(status, headers, content)
+            error = _error_from_problem(content) or _error_from_status(status, headers)
+            if (seconds := self._retry_after(headers)) is not None:
+                error.extra["retry_after_seconds"] = seconds
             # the service's message only mentions the header
             if self._key is None and isinstance(error, Unauthorized):
                 raise Unauthorized(NO_KEY, next=SET_KEY, **error.extra)
@@ -191,6 +209,9 @@ class Wire:
         except (msgspec.MsgspecError, ValueError, KeyError) as error:
             detail = f"unexpected response to {row.name}; check that the URL is a compatible Tessera service"
             raise TesseraError(detail) from error
+
+    def _retry_after(self, headers: Mapping[str, str]) -> int | None:
+        return retry_after.delay_seconds(headers.get("retry-after", ""), self._runtime.now_us() // SECOND_US)
 
     def _headers(self, row: Row, document: bytes, fields: dict[str, Raw]) -> dict[str, str]:
         headers = {"Accept-Encoding": "identity", "User-Agent": f"tessera/{VERSION}"}
@@ -208,6 +229,11 @@ class Wire:
 
 def connect_error(url: str, name: str, cause: Exception) -> Unavailable:
     """Return the error for a failed connection. `name` is the kind of failure, such as "ConnectTimeout"."""
+    if "mismatch, certificate is not valid for" in str(cause):
+        advice = "use a host name that the certificate lists"
+        return Unavailable(
+            f"the service's certificate is for another name than {url}; {advice}", definite=True
+        )
     if "CERTIFICATE_VERIFY_FAILED" in str(cause):
         return Unavailable(
             "the service's certificate is not trusted; set SSL_CERT_FILE to a CA certificate that signed it",
@@ -308,7 +334,9 @@ def _bytes_of(body: bytes | BinaryIO) -> bytes:
 
 def _content(sent: Sent, headers: Mapping[str, str], content: bytes, *, partial: bool) -> models.Content:
     """Build `Content` from a download. Unless the download is partial, check the bytes against their hash."""
-    sha256, first, size = headers["etag"].strip('"'), 0, len(content)
+    # A proxy may weaken or remove the ETag. Older services send nothing else.
+    sha256 = headers.get("x-sha256") or headers["etag"].removeprefix("W/").strip('"')
+    first, size = 0, len(content)
     if partial:
         span, _, whole = headers["content-range"].removeprefix("bytes ").partition("/")
         first, size = int(span.partition("-")[0]), int(whole)
@@ -402,22 +430,6 @@ _READERS: Final[dict[str, Callable[[bytes, type[Model]], Model]]] = {
 }
 
 
-def _retry_after(headers: Mapping[str, str]) -> int | None:
-    seconds = headers.get("retry-after", "")
-    return int(seconds) if seconds.isdecimal() and seconds.isascii() else None
-
-
-def _error_from_response(status: int, headers: Mapping[str, str], content: bytes) -> TesseraError:
-    """Return the error that a failed response describes.
-
-    If the body is not a Tessera error, as when a proxy responded, derive the error from the HTTP status.
-    """
-    error = _error_from_problem(content) or _error_from_status(status)
-    if (seconds := _retry_after(headers)) is not None:
-        error.extra["retry_after_seconds"] = seconds
-    return error
-
-
 def _error_from_problem(content: bytes) -> TesseraError | None:
     try:
         problem = msgspec.json.decode(content, type=dict[str, Any])
@@ -426,10 +438,20 @@ def _error_from_problem(content: bytes) -> TesseraError | None:
     return from_problem(problem) if problem.get("code") in REGISTRY else None
 
 
-def _error_from_status(status: int) -> TesseraError:
+def _error_from_status(status: int, headers: Mapping[str, str]) -> TesseraError:
+    """Return the error for a response that is not Tessera's, such as a proxy's."""
     detail = f"received status {status} without a problem document; the response is not from Tessera"
     if status == RateLimited.status:
         return RateLimited(detail)
     if status in _GATEWAY_STATUSES:
         return Unavailable(detail)
+    if status == 408:  # the request did not arrive completely
+        return Unavailable(detail, definite=True)
+    if status == 413:
+        return InvalidRequest(
+            "a proxy rejected the request as too large (status 413): raise its limit to 16 MiB, for nginx"
+            " with `client_max_body_size 16m`"
+        )
+    if target := headers.get("location", "").partition("?")[0]:  # a query may hold a sign-in token
+        detail += f". It redirects to {target[:200]!a}, and redirects are not followed: correct the URL"
     return TesseraError(detail)

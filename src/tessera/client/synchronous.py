@@ -45,6 +45,8 @@ class HttpTransport:
             try:
                 return self._send(sent)
             except TesseraError as error:
+                if self.wire.rotate_key(sent, error):
+                    continue
                 pause = self.retry_policy.pause(error, sent.repeatable, tried, self.runtime.uniform)
                 if pause is None:
                     if is_in_doubt and isinstance(error, Unavailable | RateLimited):

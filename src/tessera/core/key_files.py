@@ -1,4 +1,4 @@
-"""Track the files from which the running command has read an API key, so that a sandbox can hide them."""
+"""Files with API keys: read them again after a rotation, and track them so that a sandbox can hide them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,33 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from tessera.core import text_decoding
+from tessera.core.limits import KEY_FILE_BYTES_MAX
+
 _in_use: Final[list[str]] = []
+
+
+class FileKey(str):
+    """An API key that knows its file, from which a store reads a new key when this one is rejected."""
+
+    __slots__ = ("path",)
+    path: str
+
+
+def read(path: str) -> FileKey:
+    """Return the key in a file. Raise `OSError` or `NotText` if it cannot be read."""
+    with open(path, "rb") as file:
+        key = FileKey(text_decoding.read(file, KEY_FILE_BYTES_MAX).strip())
+    key.path = os.path.abspath(path)
+    return key
+
+
+def read_again(path: str) -> str:
+    """Return the current key in a file, or an empty string if it cannot be read again, as with a pipe."""
+    try:
+        return read(path) if os.path.isfile(path) else ""
+    except (OSError, text_decoding.NotText):
+        return ""
 
 
 @contextmanager

@@ -112,6 +112,7 @@ class _ContentResponse(Response):
             *_DOWNLOAD_HEADERS,
             caching,
             _etag(content.sha256),
+            (b"x-sha256", content.sha256.encode()),
             (b"content-type", content.content_type.encode()),
             (b"content-length", b"%d" % content.length),
         ]

@@ -19,6 +19,7 @@ from tessera.app import LocalTransport, decode_operation
 from tessera.client import AsyncTessera
 from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
+from tessera.core.errors import Unauthorized
 from tessera.library import Door, Tessera
 from tessera.queue import waitable
 from tessera.queue.models import Empty, SubmitAndClaim
@@ -81,11 +82,14 @@ class LoopTransport(ThreadedTransport):
             return await super().call(verb, ask, body)
         if isinstance(request, SubmitAndClaim):  # other workers may be waiting, and nothing records that
             request = BehindWaitingClaims(*structs.astuple(request))
-        if verb not in CLAIMS:
-            return await self._writes.submit(run, self._caller, request)
-        self._writes.forget_changes()
-        response = await self._writes.submit(run, self._caller, request)
-        if not isinstance(response, Empty):
+        if verb in CLAIMS:
+            self._writes.forget_changes()
+        try:
+            response = await self._writes.submit(run, self._caller, request)
+        except Unauthorized:  # the key's file may have a new one
+            self._caller = None
+            return await super().call(verb, ask, body)
+        if verb in CLAIMS and not isinstance(response, Empty):
             self._wake_seconds = 0
         return response
 

@@ -101,7 +101,7 @@ def test_package_readme_lists_every_module(package: str) -> None:
 
 def test_architecture_lists_every_package() -> None:
     """Every package belongs to an area on the architecture page."""
-    page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8").partition("## The swarm")[0]
     packages = {path.parent.name for path in ROOT.glob("src/tessera/*/__init__.py")}
     assert set(re.findall(r"\| `(\w+)` \|", page)) == packages
 

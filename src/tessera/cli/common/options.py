@@ -159,7 +159,7 @@ def _require_store(url: str, *, of_agents: bool) -> None:
 def read_key(name: str) -> str:
     """Read an API key from a file. Raise `BadParameter` if the file is not text."""
     try:
-        return _content(name, KEY_FILE_BYTES_MAX).strip()
+        return _content(name, KEY_FILE_BYTES_MAX).strip() if name == "-" else key_files.read(name)
     except NotText as error:
         raise click.BadParameter(f"{name}: {error}", param_hint="'--key-file'") from error
 

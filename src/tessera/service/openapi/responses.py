@@ -36,6 +36,7 @@ HEADERS: Final[dict[str, tuple[str, Schema]]] = {
     "Accept-Ranges": ("Byte ranges are supported.", {"type": "string", "const": "bytes"}),
     "Content-Range": ("The byte range returned and the total size. With 416, only the total size.", _TEXT),
     "X-Version": ("The object's version.", {"type": "integer", "minimum": 1}),
+    "X-Sha256": ("The same hash as in `ETag`, which a proxy may change.", _TEXT),
     "X-Created-At": ("When this version was stored.", _TEXT),
 }
 _OPTIONAL_HEADERS: Final = {
@@ -158,7 +159,12 @@ def _result_models(row: Row) -> list[type[Any]]:
 
 
 def _bytes(row: Row) -> dict[HTTPStatus, dict[str, Any]]:
-    names = ["ETag", "Accept-Ranges", *(["X-Version", "X-Created-At"] if row.ask is GetObject else [])]
+    names = [
+        "ETag",
+        "X-Sha256",
+        "Accept-Ranges",
+        *(["X-Version", "X-Created-At"] if row.ask is GetObject else []),
+    ]
     media_type = BYTES if row.ask is GetObject else OCTETS  # an object keeps the type it was stored with
     content: dict[str, Any] = {media_type: {"schema": {}}}  # raw bytes have no JSON type
     return {

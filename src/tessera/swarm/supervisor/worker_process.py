@@ -10,14 +10,13 @@ import atexit
 import gc
 import os
 import sys
-from pathlib import Path
 from typing import Final
 
 import msgspec
 
 import tessera
+from tessera.core import key_files
 from tessera.core.errors import TesseraError
-from tessera.core.text_decoding import decoded
 from tessera.library import Tessera
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.progress import TaskProgress, say
@@ -37,7 +36,7 @@ def main() -> None:
     spec = msgspec.json.decode(sys.stdin.buffer.read(), type=WorkerSpec)
     url, key_file = os.environ["TESSERA_STORE"], os.environ.get("TESSERA_KEY_FILE") or None
     try:
-        with tessera.open(url, key=key_file and decoded(Path(key_file).read_bytes()).strip()) as store:
+        with tessera.open(url, key=key_file and key_files.read(key_file)) as store:
             _run(spec, store, store_environment(url, key_file))
     except (TesseraError, OSError) as error:
         sys.exit(f"error: {error}")
