@@ -181,6 +181,11 @@ _ROWS: tuple[Row, ...] = (
         _HOLDER, "heartbeat-batch", urgent=True, idempotent=True,
     ),
     Row(
+        "queue.reclaim.reclaim", "Reclaim", "Lease", "/v1/leases/reclaim",
+        "the key that claimed; if that is revoked or expired, the permissions of `claim`", "work",
+        urgent=True, idempotent=True,
+    ),
+    Row(
         "queue.read_lease.read_lease", "ReadLease", "LeaseText", "/v1/tasks/{task_id}/lease/{part}", _HOLDER,
         "read-lease", "GET",
     ),
@@ -265,6 +270,10 @@ _ROWS: tuple[Row, ...] = (
         "GET",
     ),
     Row("triage.workers.workers", "AskWorkers", "Workers", "/v1/workers", _ANY, "workers", "GET"),
+    Row(
+        "triage.workers.announce_worker", "AnnounceWorker", "Announced", "/v1/workers/announce", _QUEUE,
+        "work", idempotent=True,
+    ),
     Row("triage.costs.costs", "AskCosts", "Costs", "/v1/costs", _ANY, "costs", "GET"),
     Row(
         "statistics.report.statistics", "AskStatistics", "Statistics", "/v1/statistics", _ANY, "stats", "GET",

@@ -155,6 +155,8 @@ FILES = {
 TESTED_ELSEWHERE = {
     "update_statistics",
     "append_transcript",
+    "reclaim",
+    "announce_worker",
     "record_steps",
     "steps",
     "put_step_blob",

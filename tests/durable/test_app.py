@@ -175,6 +175,7 @@ def test_retries(app: App, world: World) -> None:
     assert [view.last_error for view in views] == [*["KeyError: 'again'"] * 3, "ValueError: final"]
     assert all("in fail" in report.traceback for report in reports)
 
+    app.store.define_queue("q", lease_seconds=20)  # reaching the hard deadline is a failure
     crashing = few.enqueue()
     for _ in range(2):
         assert app.store.claim("q", "killed").task_id == crashing.task_id
@@ -184,12 +185,12 @@ def test_retries(app: App, world: World) -> None:
         crashing.result()
 
 
-def test_a_killed_workers_task_is_retried_within_25_seconds(store: tessera.Tessera, world: World) -> None:
+def test_a_killed_workers_task_is_retried_within_30_seconds(store: tessera.Tessera, world: World) -> None:
     App(store).task(lambda: None, name="any").enqueue()
     store.claim("default", "killed")
     world.pass_seconds(20)
     store.reap()
-    world.pass_seconds(5)
+    world.pass_seconds(10)
 
     assert store.claim("default", "next").attempts == 2
 

@@ -72,6 +72,8 @@ CALLS: dict[str, Call] = {
         task, 1, 1, [{"kind": "message", "text": "Done."}]
     ),
     "transcript": lambda key, queue, task: key.transcript(task),
+    "reclaim": lambda key, queue, task: key.reclaim(task, 1),
+    "announce_worker": lambda key, queue, task: key.announce_worker("w", [queue], 1),
     "record_steps": lambda key, queue, task: key.record_steps(task, 1, [{"key": "a", "name": "a"}]),
     "steps": lambda key, queue, task: key.steps(task),
     "put_step_blob": lambda key, queue, task: key.put_step_blob(task, 1, b"1"),

@@ -55,6 +55,8 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "notes": {"task_id": "t"},
     "append_transcript": {**LEASE, "first_number": 1, "entries": [{"kind": "message", "text": "Done."}]},
     "transcript": {"task_id": "t"},
+    "reclaim": LEASE,
+    "announce_worker": {"worker": "w", "queues": ["q"], "slots": 1},
     "record_steps": {**LEASE, "steps": [{"key": "a", "name": "a"}]},
     "steps": {"task_id": "t"},
     "put_step_blob": LEASE,

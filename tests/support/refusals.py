@@ -83,6 +83,8 @@ REFUSALS: dict[str, set[str]] = {
     "notes": {"invalid_request", "not_found", "forbidden"},
     "ask": _LEASE,
     "append_transcript": _LEASE,
+    "reclaim": _LEASE,
+    "announce_worker": {"invalid_request", "not_found", "forbidden"},
     "record_steps": _LEASE,
     "put_step_blob": _LEASE,
     "steps": {"invalid_request", "not_found", "forbidden"},

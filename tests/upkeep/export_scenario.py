@@ -28,7 +28,7 @@ CARRIED = (
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
     "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
-    "instructions_shown", "import_links", "uploads", "node_roles", "shared_turns",
+    "instructions_shown", "import_links", "uploads", "node_roles", "shared_turns", "workers",
 )  # fmt: skip
 OMITTED = {
     "events": ["events"],

@@ -56,6 +56,8 @@ class AsyncVerbs:
                     Existing leases keep their old limit. Default: 600.
                 max_attempts: The number of failures after which a task is dead (dead-lettered), from 1 to 20.
                     Default: 3.
+                max_crashes: The number of crashes (leases lost to missed heartbeats) without progress after
+                    which a task is dead, up to 20. Default: 0, which counts each crash as a failure.
                 backoff_base_seconds: The longest delay before the first retry. This bound doubles after each
                     further failure. Up to 30 days. Default: 30.
                 backoff_cap_seconds: The longest delay before any retry. Up to 30 days. Default: 900.
@@ -608,6 +610,44 @@ class AsyncVerbs:
             checkpoint=checkpoint,
             **_only_set(renew=renew),
         )
+
+    async def reclaim(self, task_id: str, fencing_token: int) -> models.Lease:
+        """Continue a task after its lease expired for missed heartbeats, for example during an outage.
+
+        If the lease is still live, this acts as a heartbeat. It is safe to repeat. It also moves a lease from
+        a revoked or expired API key to the caller's key.
+
+        Args:
+            task_id: The task's id.
+            fencing_token: The token of the caller's last lease.
+
+        Returns:
+            The live lease. Use its fencing token from now on.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The task was claimed, edited or ended in the meantime, a limit or lock blocks it, or
+                the lease reached its hard deadline. Stop working on the task.
+        """
+        return await self._call("reclaim", task_id=task_id, fencing_token=fencing_token)
+
+    async def announce_worker(self, worker: str, queues: list[str], slots: int) -> models.Announced:
+        """Report that a worker is running. `Worker` does this automatically.
+
+        The web UI then shows whether the worker is alive, and its claims keep crashed tasks apart.
+
+        Args:
+            worker: The name that the worker uses in its claims.
+            queues: The queues that it serves.
+            slots: The number of tasks that it runs concurrently.
+
+        Returns:
+            The `interval_seconds` after which to call this again.
+
+        Raises:
+            NotFound: A queue does not exist.
+        """
+        return await self._call("announce_worker", worker=worker, queues=queues, slots=slots)
 
     async def heartbeat_batch(
         self, heartbeats: Iterable[Mapping[str, Any]]

@@ -115,7 +115,7 @@ class TaskHandler:
 
     def _check_attempts(self, lease: models.Lease) -> None:
         """Raise `Failed` if the task has no retries left."""
-        # After a crash, the store retries up to the queue's `max_attempts`, which can exceed `retries`.
+        # If a lapse counts as a failure, the store retries up to `max_attempts`, which can exceed `retries`.
         if self._is_exhausted(lease, lease.failures):
             raise Failed(
                 f"no retries are left: attempt {lease.attempts - 1} ended without a result, probably because "

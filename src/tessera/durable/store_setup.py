@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 from tessera import models
-from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
 from tessera.durable import targets
 from tessera.durable.declaration import Declaration
 from tessera.durable.pauses import Limit
@@ -31,13 +32,14 @@ from tessera.queue.define_queue import DEFAULTS
 
 log = logging.getLogger("tessera")
 
-# A killed worker's lease expires after 20 s, and its task is retried within another 5 s.
+# A killed worker's lease expires after 20 s, and its task is retried after another 10 s.
 NEW_QUEUE: Final = {
     "heartbeat_seconds": 5,
     "miss_limit": 4,
     "backoff_base_seconds": 5,
     "lease_seconds": 3_600,
 }
+MAX_CRASHES: Final = 4
 
 
 class StoreSetup:
@@ -157,10 +159,13 @@ class StoreSetup:
         current: models.QueueConfig | None = self._queues.get(name)
         wanted = {**({} if current else NEW_QUEUE), **self._settings, **more}
         changes: Any = {key: value for key, value in wanted.items() if getattr(current, key, None) != value}
-        if not changes:
-            return
         try:
-            self._queues[name] = self._store.define_queue(name, **changes)
+            if changes:
+                self._queues[name] = self._store.define_queue(name, **changes)
+            if "max_crashes" not in wanted and not self._queues[name].max_crashes:
+                changes = {"max_crashes": MAX_CRASHES}
+                with suppress(InvalidRequest):  # an older service
+                    self._queues[name] = self._store.define_queue(name, **changes)
         except (Forbidden, ScopeDenied):
             if is_needed:
                 (self._different if current else self._missing).append(

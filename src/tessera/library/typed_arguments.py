@@ -20,6 +20,7 @@ class QueueSettings(TypedDict, total=False):
     backoff_cap_seconds: int
     weight: int
     paused: bool
+    max_crashes: int
 
 
 class TaskFields(TypedDict, total=False):

@@ -238,6 +238,22 @@ class StartableTasks:
             self._served.add(self._group_number(task))
             self._taken.append(task)
 
+    def try_take(self, task: TaskRow) -> bool | None:
+        """Count a task that no search has found against its limits.
+
+        Return False if they block it, and None if another transaction has locked its resources.
+        """
+        uses, capacity = task.uses or "[]", self._capacity
+        names = capacity.read([GroupRow(0, task.lane, task.priority, uses, 0, reservations.rank(task))])
+        if any(("", name) not in capacity.usages for name in names):
+            return None
+        if is_admitted := self.admits(task):
+            holding = {name: capacity.usages["", name] for name in names if capacity.usages["", name].more}
+            self._first_held |= self._held(holding, None)
+            self._start(task, capacity.usages)
+            self._taken.append(task)
+        return is_admitted
+
     def soonest(self) -> int | None:
         """Return the earliest time at which a pause or rate limit ends, or None."""
         instants = (usage.opens_at(TOGETHER, self._tx.now) for usage in self._capacity.usages.values())

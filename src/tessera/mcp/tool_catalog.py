@@ -20,7 +20,7 @@ from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.protocol import Result
 from tessera.mcp.tool_schemas import Schema, input_schema, output_schema
 from tessera.queue import waitable
-from tessera.queue.models import NEWER, Claim, Empty, Lease, TaskView
+from tessera.queue.models import NEWER, Claim, Empty, Lease, Queues, TaskView
 from tessera.surface import SURFACE, Row
 
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
@@ -97,7 +97,7 @@ class Tool(Struct, frozen=True):
         """Encode a response as the JSON that the HTTP API would return.
 
         The response to a claim is wrapped in `Claimed`, whose `lease` is null if no task was claimed. If the
-        response is a task, the fields named in `self.hidden` are omitted.
+        response is a task or a list of queues, the fields that are newer than the tool are omitted.
         """
         if issubclass(self.row.ask, Claim):
             if isinstance(response, Empty):
@@ -107,6 +107,10 @@ class Tool(Struct, frozen=True):
         if isinstance(response, TaskView):
             newer = self.hidden.intersection(response.__struct_fields__)
             response = structs.replace(response, **dict.fromkeys(newer, UNSET))
+        if isinstance(response, Queues):
+            response = Queues(
+                [structs.replace(queue, max_crashes=UNSET) for queue in response.queues], response.next
+            )
         return _encode(response)
 
 

@@ -5,12 +5,19 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from itertools import islice
+from operator import attrgetter
 
 from msgspec import Struct, field
 
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import RETRY_AFTER_SECONDS_MAX, RETRY_HELD_SECONDS, RETRY_SHARED_SECONDS
+from tessera.core.limits import (
+    RETRY_AFTER_SECONDS_MAX,
+    RETRY_HELD_SECONDS,
+    RETRY_SHARED_SECONDS,
+    SUSPECTS_SKIPPED_MAX,
+)
+from tessera.limits import shared_usage
 from tessera.limits.rows import GroupedRow
 from tessera.limits.shared_usage import SharedResources
 from tessera.limits.startable_tasks import Filters, Start, StartableTasks, first_start
@@ -18,8 +25,10 @@ from tessera.queue import briefs, overdue, retry_after, similar_claims
 from tessera.queue.briefs import Brief
 from tessera.queue.models import Claim
 from tessera.queue.rows import QueueRow, TaskRow
+from tessera.queue.suspects import Suspects
 from tessera.storage.port import Transaction
 
+_LAPSE = attrgetter("lapse")
 Scan = tuple[int, str | None, str | None]  # queue number, then kinds and effect classes as JSON (None: any)
 
 
@@ -69,6 +78,14 @@ class LimitCapacity(Struct):
         else:
             self._fast_start_taken = self._fast_starts[task.serial]
 
+    def try_take(self, queue: QueueRow, task: TaskRow) -> bool | None:
+        """Count the transaction's only task against its limits, with `StartableTasks.try_take`."""
+        if shared_usage.apply_to(self.tx, [queue]):
+            shared_usage.lock(self.tx)
+        self._shared = SharedResources(self.tx, overdue.require_none)
+        self._by_queue[queue.queue] = StartableTasks(self.tx, queue, self._shared)
+        return self._by_queue[queue.queue].try_take(task)
+
     def write(self) -> None:
         """Save the updated usage of every limit."""
         if self._fast_start_taken is not None:
@@ -106,15 +123,31 @@ class CandidateTasks(Struct):
     # The first tasks of each scan, and True if there are no more.
     _scans: dict[Scan, tuple[deque[TaskRow], bool]] = field(default_factory=dict)
     _demands: dict[tuple[object, ...], int] = field(default_factory=dict)  # tasks wanted, by claim signature
+    suspects: Suspects | None = None  # set once a claim finds a task that has lost a lease
+    has_skipped_suspects: bool = False
 
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
         """Return the queue's next ready tasks, except those already assigned in this transaction."""
-        limit = similar_claims.limit(request)
+        depth = limit = similar_claims.limit(request)
+        demand = self._demand(caller, request, limit)
+        found = self._first(queue, filters, limit, demand)
+        while any(map(_LAPSE, found)):
+            suspects = self.suspects = self.suspects or Suspects(self.tx)
+            fitting = (task for task in found if not task.lapse or suspects.admit(request.worker, task))
+            admitted = list(islice(fitting, limit))
+            if len(admitted) == limit or len(found) < depth or depth >= SUSPECTS_SKIPPED_MAX:
+                self.has_skipped_suspects |= not admitted
+                return admitted
+            depth = min(16 * depth, SUSPECTS_SKIPPED_MAX)
+            found = self._first(queue, filters, depth, max(depth, demand))
+        return found[:limit]
+
+    def _first(self, queue: QueueRow, filters: Filters, limit: int, demand: int) -> list[TaskRow]:
         if queue.limited:
-            return self._first_within_limits(queue, filters, limit, self._demand(caller, request, limit))
+            return self._first_within_limits(queue, filters, limit, demand)
         scan = (queue.queue, *filters)
         if scan not in self._scans:
-            self._read(scan, self._demand(caller, request, limit))
+            self._read(scan, demand)
         while True:
             ready, exhausted = self._scans[scan]
             while ready and ready[0].serial in self.taken:

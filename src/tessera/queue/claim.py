@@ -340,9 +340,10 @@ def _empty(
     """Build the response for a claim that found no task.
 
     The suggested retry delay is the time until more work is due, capped at `RETRY_AFTER_SECONDS_MAX`. If
-    ready tasks were skipped because another transaction had locked them, the delay is one second.
+    ready tasks were skipped because another transaction had locked them, or because they must run apart from
+    the worker's other tasks, the delay is one second.
     """
-    seconds = RETRY_AFTER_SECONDS_MAX
+    seconds = 1 if group.candidates.has_skipped_suspects else RETRY_AFTER_SECONDS_MAX
     for queue in queues:
         if not queue.paused and group.candidates.skipped_locked(queue, filters):
             seconds = 1

@@ -23,6 +23,7 @@ DEFAULTS = QueueConfig(
     backoff_cap_seconds=900,
     weight=1,
     paused=False,
+    max_crashes=0,
 )
 
 
@@ -38,9 +39,10 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     before = DEFAULTS if queue is None else shown(queue)
     changes = {name: value for name, value in asdict(request).items() if value is not UNSET}
     after = replace(before, **changes)
+    after = replace(after, max_crashes=after.max_crashes or UNSET)
     runtime.reach("define_queue.read")
 
-    tx.write("define_queue", queue=number, **asdict(after))
+    tx.write("define_queue", queue=number, **asdict(after) | {"max_crashes": after.max_crashes or 0})
     if queue is None:
         tx.write("start_counts", queue=number)
     caller.record(tx, "queue_defined", number)
@@ -70,7 +72,9 @@ def shown(queue: QueueRow) -> QueueConfig:
     """Convert a queue row to its API model."""
     settings = asdict(queue)
     del settings["queue"], settings["workspace_id"], settings["limited"]
-    return QueueConfig(**{**settings, "paused": bool(queue.paused)})
+    return QueueConfig(
+        **{**settings, "paused": bool(queue.paused), "max_crashes": queue.max_crashes or UNSET}
+    )
 
 
 def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *, paused: bool) -> QueueConfig:
@@ -81,7 +85,7 @@ def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *,
     if paused == queue.paused:
         return after
 
-    tx.write("define_queue", queue=queue.queue, **asdict(after))
+    tx.write("define_queue", queue=queue.queue, **asdict(after) | {"max_crashes": after.max_crashes or 0})
     _note_pause(tx, caller, queue.queue, paused)
     runtime.reach("pause_queue.written")
     return after

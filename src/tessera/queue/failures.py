@@ -62,7 +62,8 @@ def write(tx: Transaction, failure: Failure, key_id: str | None, **data: object)
     """
     before, after = failure.before, failure.after
     if failure.tombstone is None:
-        tasks.move(tx, before, after, "retry_scheduled", key_id, failures=after.failures, **data)
+        event = "retry_scheduled" if after.failures > before.failures else "released"  # an uncounted crash
+        tasks.move(tx, before, after, event, key_id, failures=after.failures, **data)
         return
     tasks.move(tx, before, after, "dead_lettered", key_id, failures=after.failures, **data)
     record = RecordRow(TOMBSTONES, after.task_id, 1, failure.tombstone, tx.now)

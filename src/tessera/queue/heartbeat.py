@@ -50,7 +50,13 @@ def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartb
     rejected. If the response to a renewal is lost, repeat the request with the old token to get the new
     lease.
     """
-    task = tx.one("task_named", task_id=request.task_id)
+    return extend(tx, runtime, caller, request, tx.one("task_named", task_id=request.task_id))
+
+
+def extend(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: Heartbeat, task: TaskRow | None
+) -> Lease:
+    """Apply a heartbeat to a task that is already loaded."""
     planned = _plan(tx, caller, request, task, {})
     runtime.reach("heartbeat.read")
 

@@ -10,7 +10,7 @@ from tessera.storage.hints import Hints, Locks
 
 _CLAIMS = ("claim", "claim_batch")
 _SUBMITS = ("submit", "submit_batch", "submit_and_claim")
-_HEARTBEATS = ("heartbeat", "heartbeat_batch")
+_HEARTBEATS = ("heartbeat", "heartbeat_batch", "reclaim")
 # Claims and lease holders get separate threads, so that a burst of claims cannot make a lease expire.
 _POOLS = dict.fromkeys(_CLAIMS, "claiming") | dict.fromkeys((*_HEARTBEATS, *_SUBMITS), "holding")
 _LISTS = ("submits", "heartbeats", "tasks")  # the request fields whose entries name tasks

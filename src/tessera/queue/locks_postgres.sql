@@ -9,3 +9,7 @@ select j.status from jobs j where j.job_id = :job_id for no key update;
 -- name: next_queue
 -- New queues are numbered one at a time, so that concurrent definitions wait instead of colliding.
 select pg_advisory_xact_lock(1413829459, 7);
+
+-- name: suspects_of_worker
+-- Crashed tasks are assigned by one transaction at a time, because a worker can have several claims in flight.
+select pg_advisory_xact_lock(1413829459, 30);

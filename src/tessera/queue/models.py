@@ -43,6 +43,7 @@ NEWER: Final[dict[str, frozenset[str]]] = {
     "enqueue": frozenset(
         {"title", "cancel_after_seconds", "unique_key", "unique_until", "unique_seconds", "uses", "alone"}
     ),
+    "queues": frozenset({"queues.max_crashes"}),
     "submit": frozenset({"retry"}),
     "split": frozenset({"children.title", "children.uses", "children.alone"}),
     "task": frozenset({"cancel_at", "follow", "original"}),
@@ -69,6 +70,8 @@ class QueueConfig(Answer, frozen=True):
     """The maximum backoff after any failure."""
     weight: int
     paused: bool
+    max_crashes: int | UnsetType = UNSET
+    """The number of crashes in a row after which a task is dead. If absent, crashes count as failures."""
 
 
 AfterResource = Annotated[str, Meta(max_length=200)]
@@ -91,6 +94,8 @@ class DefineQueue(Model, frozen=True):
     backoff_cap_seconds: Backoff | UnsetType = UNSET
     weight: Annotated[int, Meta(ge=1, le=limits.WEIGHT_MAX)] | UnsetType = UNSET
     paused: bool | UnsetType = UNSET
+    max_crashes: Annotated[int, Meta(ge=0, le=20)] | UnsetType = UNSET
+    """The number of crashes in a row after which a task is dead. With 0, crashes count as failures."""
 
 
 class QueueRef(Model, frozen=True):
@@ -643,6 +648,28 @@ class Heartbeat(Model, frozen=True):
     checkpoint: Document = NULL
     renew: bool = False
     """Continue under a new lease with a new fencing token."""
+
+
+class Reclaim(TaskRef, frozen=True):
+    """A request to continue a task whose lease may have expired."""
+
+    fencing_token: Token
+
+
+class AnnounceWorker(Model, frozen=True):
+    """A worker's report that it is running."""
+
+    worker: Worker
+    queues: QueueNames
+    slots: Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]
+    """The number of tasks that the worker runs concurrently."""
+
+
+class Announced(Answer, frozen=True):
+    """The response to a worker's announcement."""
+
+    interval_seconds: int
+    """The number of seconds after which to repeat the announcement."""
 
 
 class HeartbeatBatch(Model, frozen=True):

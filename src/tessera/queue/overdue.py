@@ -22,6 +22,7 @@ from tessera.queue import (
     endings,
     event_log,
     failures,
+    lapses,
     tasks,
     transitions,
 )
@@ -29,7 +30,6 @@ from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Overdue, Transaction
 from tessera.waits import suspensions
 
-LAPSED = "lease lapsed"
 EXPIRED = "expired: the task did not finish before its deadline"
 UNREADABLE = "the stored brief does not match its hash"
 TIMED_OUT = '{"timed_out":true}'
@@ -102,12 +102,23 @@ def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
     return len(expired)
 
 
+def _reprieve(tx: Transaction, runtime: Runtime, reprieved: list[TaskRow]) -> int:
+    runtime.reach("settle.read")
+    tx.save_all("save_task", reprieved)
+    tx.save_all("extend_lease", reprieved)
+    tx.alarm(reprieved[0].queue, reprieved[0].expires_at or tx.now)
+    runtime.reach("settle.written")
+    return len(reprieved)
+
+
 def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     expired = [task for task in due if task.cancel_at is not None and task.cancel_at <= tx.now]
     if expired:  # cancel these first, because that may also end the other due tasks
         return _expire(tx, runtime, expired)
     held = [task for task in due if task.state == LEASED and task.expires_at is not None]
-    lapsed = [failures.plan(tx, runtime, task, LAPSED) for task in held]
+    if reprieved := [after for task in held if (after := lapses.reprieved(tx, task))]:
+        return _reprieve(tx, runtime, reprieved)
+    lapsed = [lapses.plan(tx, runtime, task) for task in held]
     ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
     running = cancelled_jobs.running(tx, [item.before.serial for item in lapsed])
     # The rows of these relatives are about to change, so their timers fire in the next pass.

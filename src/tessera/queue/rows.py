@@ -20,6 +20,7 @@ class QueueRow(Row, frozen=True):
     paused: int
     workspace_id: str | None = None
     limited: int = 0  # 0: no limits; 1: some tasks use resources; 2: the queue or a kind is limited or paused
+    max_crashes: int = 0
 
 
 class CountsRow(Row, frozen=True):
@@ -91,6 +92,7 @@ class TaskRow(Row, frozen=True):
     requirement: int | None
     cancel_at: int | None
     uses: str | None  # in the format of `limits/resources.py`
+    lapse: str | None  # in the format of `lapses.py`
     kind: str
     effect: int
     worker: str | None
@@ -110,6 +112,16 @@ class ReadyRow(TaskRow, frozen=True):
     sha256: str | None
     brief: bytes | None
     traceparent: str | None
+
+
+class HeldSuspect(Row, frozen=True):
+    """A leased task that has lost an earlier lease."""
+
+    serial: int
+    queue: int
+    failures: int
+    lapse: str
+    claimed_at: int
 
 
 class KeyHolder(Row, frozen=True):

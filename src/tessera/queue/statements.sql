@@ -53,7 +53,7 @@ update leases set expires_at = :expires_at where serial = :serial and fencing_to
 -- name: renew_lease
 -- Replace a lease with the next one, if its fencing token is still current.
 update leases set fencing_token = :fencing_token, expires_at = :expires_at, hard_expires_at = :hard_expires_at,
-  renewed_from = fencing_token
+  renewed_from = fencing_token, key_id = :key_id, claim_key = :claim_key
 where serial = :serial and fencing_token + 1 = :fencing_token;
 
 -- name: lease_renewed_from
@@ -75,6 +75,19 @@ delete from leases where serial in (select value from json_each(:serials));
 select t.*, l.kind, l.effect, h.worker, h.key_id, h.claim_key, h.claimed_at, h.expires_at, h.hard_expires_at
 from leases h cross join tasks t on t.serial = h.serial cross join lanes l on l.lane = t.lane
 where h.queue = :queue and h.expires_at <= :now order by h.expires_at limit :limit;
+
+-- name: slots_of_worker
+-- row: Scalar
+-- Get the number of slots that a worker last announced, or null.
+select (select slots from workers where worker = :worker order by seen_at desc limit 1) as value;
+
+-- name: suspects_of_worker
+-- row: HeldSuspect
+-- List the tasks that a worker holds and that have lost an earlier lease.
+select t.serial, t.queue, t.failures, t.lapse, h.claimed_at
+from workers w cross join leases h on h.queue = w.queue and h.expires_at > :now and h.worker = w.worker
+  cross join tasks t on t.serial = h.serial
+where w.worker = :worker and t.lapse is not null order by t.serial;
 
 -- name: tasks_claimed_under
 -- row: TaskRow
@@ -200,14 +213,14 @@ select coalesce(max(queue), 0) + 1 as value from queues;
 -- name: define_queue
 -- Create a queue or update its settings.
 insert into queues (queue, name, heartbeat_seconds, miss_limit, lease_seconds, max_attempts, backoff_base_seconds,
-                    backoff_cap_seconds, weight, paused)
+                    backoff_cap_seconds, weight, paused, max_crashes)
 values (:queue, :name, :heartbeat_seconds, :miss_limit, :lease_seconds, :max_attempts, :backoff_base_seconds,
-        :backoff_cap_seconds, :weight, :paused)
+        :backoff_cap_seconds, :weight, :paused, :max_crashes)
 on conflict (queue) do update set
   heartbeat_seconds = excluded.heartbeat_seconds, miss_limit = excluded.miss_limit,
   lease_seconds = excluded.lease_seconds, max_attempts = excluded.max_attempts,
   backoff_base_seconds = excluded.backoff_base_seconds, backoff_cap_seconds = excluded.backoff_cap_seconds,
-  weight = excluded.weight, paused = excluded.paused;
+  weight = excluded.weight, paused = excluded.paused, max_crashes = excluded.max_crashes;
 
 -- name: start_counts
 -- Create the counters of a new queue.
@@ -531,14 +544,14 @@ update tasks set state = :state, due = :due, not_before = :not_before, fencing_t
   attempts = :attempts, failures = :failures, parks = :parks, children = :children,
   pending_children = :pending_children, pending_deps = :pending_deps, wait_reason = :wait_reason,
   park_reason = :park_reason, parked_by = :parked_by, last_error = :last_error, cancel_reason = :cancel_reason,
-  updated_at = :updated_at, revision = :revision
+  lapse = :lapse, updated_at = :updated_at, revision = :revision
 where serial = :serial and revision = :revision - 1;
 
 -- name: edit_task
--- Save the edited settings of an unleased task, unless it has changed since it was read.
+-- Save the edited settings of an unleased task, unless it has changed since it was read. It can no longer be reclaimed.
 update tasks set queue = :queue, lane = (select lane from lanes where queue = :queue and kind = :kind and effect = :effect),
   priority = :priority, due = :due, not_before = :not_before, cancel_at = :cancel_at, updated_at = :updated_at,
-  revision = :revision
+  lapse = null, revision = :revision
 where serial = :serial and revision = :revision - 1;
 
 -- name: promote_tasks

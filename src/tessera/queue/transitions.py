@@ -196,6 +196,7 @@ def parked(task: TaskRow, now: int, reason: str, key_id: str | None, resume_with
         parks=task.parks + 1,
         park_reason=reason,
         parked_by=key_id,
+        lapse=None,
     )
 
 
@@ -206,6 +207,7 @@ def split(task: TaskRow, now: int, children: int) -> TaskRow:
         wait_reason=CHILDREN,
         pending_children=task.pending_children + children,
         children=task.children + children,
+        lapse=None,
     )
 
 
@@ -235,6 +237,7 @@ def suspended(
         due=None if wake_in is None else now + round(wake_in * SECOND_US),
         park_reason=question,
         parked_by=asked_by,
+        lapse=None,
     )
 
 

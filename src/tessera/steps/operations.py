@@ -6,12 +6,14 @@ import sys
 from types import SimpleNamespace
 from typing import Final
 
+from msgspec.structs import replace
+
 from tessera.access.grants import Caller
 from tessera.core import limits, text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.queue import leases
+from tessera.queue import leases, tasks, transitions
 from tessera.queue.rows import JobRow, TaskRow
 from tessera.steps import access, blobs, stored_steps
 from tessera.steps.models import NewStep, ReadSteps, RecordSteps, Steps, StepsRecorded
@@ -28,7 +30,7 @@ def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
     and cost are also recorded as an LLM call, so that cost reports include them.
     """
     columns = [stored_steps.columns(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
-    task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     keys = json_text([step.key for step in request.steps])
     known = {row.value for row in tx.all("steps_keyed", serial=task.serial, keys=keys)}
     existing, rows, jobs = [], [], []
@@ -54,6 +56,9 @@ def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
 
     if rows:
         tx.save_all("insert_step", rows)
+    if task.lapse and queue.max_crashes and any(row.kind != "internal" and not row.error for row in rows):
+        tasks.save(tx, replace(transitions.revised(task), lapse=None))  # progress resets the crash count
+        tx.ready(task.queue)  # its worker may now take another crashed task
     if jobs:
         tx.save_all("insert_job", jobs)
     for blob in used.values():

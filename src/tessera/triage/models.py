@@ -397,6 +397,8 @@ class Workers(Answer, frozen=True):
     workers: list[WorkerView]
     whole: bool
     next: str | None
+    alive: dict[str, bool] | UnsetType = UNSET
+    """For each worker that announced itself in the last day, whether it did so in the last minute."""
 
 
 class AskCosts(Model, frozen=True):

@@ -143,3 +143,11 @@ class FailedInput(Row, frozen=True):
     kind: str
     links: int
     input_error: str | None
+
+
+class Announcement(Row, frozen=True):
+    """When a worker last announced that it serves a queue."""
+
+    worker: str
+    queue: str
+    seen_at: int

@@ -237,3 +237,18 @@ select t.serial, t.task_id, l.kind, t.depth + t.children + t.dependencies + t.de
        and not exists (select 1 from tasks r where r.requeued_from = c.serial and r.requeued_from is not null)
      order by d.dependency limit 1)) as input_error
 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join lanes l on l.lane = t.lane;
+
+-- name: announce_worker
+-- Record that a worker serves a queue.
+insert into workers (worker, queue, slots, seen_at) values (:worker, :queue, :slots, :now)
+on conflict (worker, queue) do update set slots = excluded.slots, seen_at = excluded.seen_at;
+
+-- name: forget_workers
+-- Delete old announcements.
+delete from workers where seen_at < :before;
+
+-- name: announcements
+-- row: Announcement
+-- List the announcements of workers, latest first.
+select w.worker, q.name as queue, w.seen_at from workers w cross join queues q on q.queue = w.queue
+where w.seen_at >= :since order by w.seen_at desc limit :limit;

@@ -1,19 +1,25 @@
-"""List the workers that hold leases or whose leases recently expired."""
+"""Track which workers are alive, hold leases, or have recently lost leases."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from types import SimpleNamespace
+
+from msgspec import UNSET
 
 from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import (
+    ANNOUNCE_SECONDS,
     LAPSES_SEARCHED_MAX,
     LAPSES_SHOWN_SECONDS,
     LEASES_SCANNED_MAX,
     PAGE_MAX,
     SECOND_US,
+    WORKER_GONE_SECONDS,
+    WORKER_KEPT_SECONDS,
 )
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
@@ -23,10 +29,26 @@ from tessera.handover.rows import OverviewRow
 from tessera.limits import resources
 from tessera.queue import tasks
 from tessera.queue.event_search import first_event_at
+from tessera.queue.models import Announced, AnnounceWorker
 from tessera.queue.rows import EventRow, TaskRow
 from tessera.storage.port import Transaction
 from tessera.triage.models import AskWorkers, HeldTask, Workers, WorkerView
 from tessera.triage.search import overview_rows, titles
+
+
+def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: AnnounceWorker) -> Announced:
+    """Report that a worker is running.
+
+    The worker counts as alive for a minute. Its claims keep tasks that have crashed apart from each other.
+    """
+    queues = {tasks.accessible_queue(tx, caller, name).queue for name in request.queues}
+    runtime.reach("announce_worker.read")
+
+    tx.save_any("forget_workers", [SimpleNamespace(before=tx.now - WORKER_KEPT_SECONDS * SECOND_US)])
+    for queue in sorted(queues):
+        tx.write("announce_worker", worker=request.worker, queue=queue, slots=request.slots, now=tx.now)
+    runtime.reach("announce_worker.written")
+    return Announced(ANNOUNCE_SECONDS)
 
 
 def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorkers) -> Workers:
@@ -48,7 +70,9 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
     for row in rows[:LEASES_SCANNED_MAX]:
         if row.worker is not None:
             held.setdefault(row.worker, []).append(row)
-    lapses = _lapses(tx, caller)
+    visible = {row.name for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
+    lapses = [event for event in _lapses(tx) if event.queue in visible]
+    seen = tx.all("announcements", since=tx.now - WORKER_KEPT_SECONDS * SECOND_US, limit=LEASES_SCANNED_MAX)
     times = Counter(event.worker for event in lapses)
     lapsed_at = {event.worker: event.at for event in reversed(lapses)}
     names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (request.beyond or ""))
@@ -70,25 +94,27 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
         ],
         whole=len(rows) <= LEASES_SCANNED_MAX,
         next=page[-1] if len(page) < len(names) else None,
+        alive={
+            row.worker: tx.now - row.seen_at < WORKER_GONE_SECONDS * SECOND_US
+            for row in reversed(seen)
+            if row.queue in visible
+        }
+        or UNSET,
     )
 
 
-def _lapses(tx: Transaction, caller: Caller) -> Sequence[EventRow]:
+def _lapses(tx: Transaction) -> Sequence[EventRow]:
     """Return an event for each lease that expired in the last hour, latest first."""
     last = tx.one("last_seq").value or 0
     hour_ago = tx.now - LAPSES_SHOWN_SECONDS * SECOND_US
     first = max(first_event_at(tx, hour_ago, last), last - LAPSES_SEARCHED_MAX)
-    events: list[EventRow] = tx.all(
+    return tx.all(
         "events_of_type",
         first=first,
         until=last + 1,
         type=EVENT_NUMBER["lease_lapsed"],
         limit=LEASES_SCANNED_MAX,
     )
-    visible = {queue.name for queue in tasks.visible_queues(tx, caller)}
-    return [
-        event for event in events if event.queue in visible and grants.sees_queue(caller, event.queue or "")
-    ]
 
 
 def _held(tx: Transaction, row: TaskRow, title: str, overview: OverviewRow) -> HeldTask:

@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import Final, cast
 
 import msgspec
-from msgspec import UNSET, Raw
+from msgspec import UNSET, Raw, to_builtins
 from msgspec.structs import asdict
 
 from tessera.access import grants
@@ -132,7 +132,7 @@ class _Reader:
                 )
                 for row in tx.all("limits_page", queue=queue.queue)
             ]
-            settings = asdict(define_queue.shown(queue))
+            settings = to_builtins(define_queue.shown(queue))
             yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
 
     def _count_omissions(self) -> None:

@@ -19,6 +19,8 @@ EXEMPT = {
         ("define_shared_limit", "remove_shared_limit"),
         "the random workloads of tests/limits check them, including the turns that queues take",
     ),
+    "reclaim": "tests/queue/test_reclaim.py checks it against limits, locks, edits and cancellations",
+    "announce_worker": "it changes no task, and tests/queue/test_crashes.py checks its effect on claims",
     "update_waits": "tests/waits/test_histories.py checks it in random histories of its own",
     "append_transcript": "a transcript changes no task, and no other operation reads it",
     "update_statistics": "it changes no task, and tests/statistics compares its totals with a recount",

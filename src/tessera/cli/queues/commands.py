@@ -16,6 +16,7 @@ SETTINGS: Final = {
     "miss_limit": "Missed heartbeats before the lease expires, 1 to 10. Default: 3.",
     "lease_seconds": "Maximum length of a lease, even with heartbeats, 1 to 3600. Default: 600.",
     "max_attempts": "Failed attempts before a task is dead, 1 to 20. Default: 3.",
+    "max_crashes": "Crashes in a row before a task is dead, 0 to 20. Default: 0 (they count as failures).",
     "backoff_base_seconds": "Maximum delay before the first retry, 0 to 2592000 (30 days). Default: 30.",
     "backoff_cap_seconds": "Maximum delay before any retry, 0 to 2592000. Default: 900.",
     "weight": "Relative share of a worker that serves several queues, 1 to 1000. Default: 1.",

@@ -7,6 +7,7 @@ from typing import Final
 
 OPERATION_ERRORS: Final[dict[str, str]] = {
     "alerts": "ScopeDenied",
+    "announce_worker": "Forbidden NotFound",
     "answer": "Forbidden InvalidState NotFound ScopeDenied",
     "append_transcript": "Forbidden NotFound ScopeDenied StaleLease",
     "ask": "Forbidden NotFound ScopeDenied StaleLease",
@@ -83,6 +84,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "read_lease": "Forbidden NotFound ScopeDenied StaleLease",
     "read_noun": "Forbidden NotFound Unavailable",
     "reap": "ScopeDenied",
+    "reclaim": "Forbidden NotFound ScopeDenied StaleLease Unavailable",
     "record_history": "Forbidden NotFound",
     "record_steps": "Forbidden NotFound ScopeDenied StaleLease",
     "recover_claims": "ScopeDenied Unavailable",
