@@ -29,7 +29,10 @@ SETTINGS = {
 def table():
     """Return the page's cells by row and column."""
     section = (
-        (ROOT / "docs/security.md").read_text().partition("## What is enforced")[2].partition("\n## ")[0]
+        (ROOT / "docs/security.md")
+        .read_text()
+        .partition("## What is enforced")[2]
+        .partition("\n### Agent logins")[0]
     )
     lines = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("|")]
     (_, *columns), _, *rows = [[cell.strip() for cell in line] for line in lines]

@@ -158,7 +158,7 @@ class Scenario:
         def script() -> Steps:
             command = work.command_for(text, self.home.path)
             self._outputs.append((yield Call("Bash", {"command": command, "description": "Make the change"})))
-            yield Say("Made the change.")
+            yield Say("Made the change.\nDONE")
 
         return script
 
