@@ -44,6 +44,7 @@ CONVERSATIONS = {
 # The same for plain commands, with a shell script for each run.
 COMMANDS = {
     "fails-and-keeps-talking": ("No schema.", "touch stub.py; echo 'FAILED: No schema.'; echo Sorry."),
+    "exits-before-its-writer": ("background commands", SLOW_WRITER.removeprefix("sh ") + " sleep 0.2"),
     "asks-as-a-command": ("Which port?", "touch stub.py; echo 'NEED INPUT: Which port?'"),
     "undoes-its-work-to-pass": ("Fixed it.", "touch broken", "rm broken; echo Fixed it."),
     "deletes-a-test": ("test_add", "rm test_a.py", "true"),

@@ -190,6 +190,17 @@ def test_an_agent_that_cannot_decide_makes_the_landing_wait_or_ask(
     assert (files(project), project.running()) == (set(), [])
 
 
+def test_an_outage_pauses_the_reviewer(project, swarm, tmp_path, monkeypatch):
+    monkeypatch.setattr(stage, "FAILURES_MAX", 1)
+    Reviewer(swarm, tmp_path, "echo 'API Error: 529 Overloaded' >&2; exit 1", APPROVE)
+    finish(project, {"one": {"one.txt": "text"}})
+
+    assert "provider outage" in swarm.land()
+    project.store.pause_starts("agent-limits", 0, resource="account:sh")
+    swarm.land()
+    assert files(project) == {"one.txt"}
+
+
 def test_a_person_decides_on_each_commit_after_the_agent(
     project: Project, swarm: Swarm, cli: InProcess, tmp_path: Path
 ) -> None:

@@ -69,6 +69,7 @@ class CommandHandler:
         self._truncate = truncate
         self._breaker = breaker
         self._warn = warn
+        self.after_success: Callable[[int], None] | None = None  # gets the process group before it is killed
         self._redact = redact
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
@@ -102,6 +103,8 @@ class CommandHandler:
             with watch(process, program.output_files):
                 if not await self._wait_for_exit(process, context):
                     return Release()
+                if self.after_success is not None and process.exit_code() == 0:
+                    await asyncio.to_thread(self.after_success, process.pid)
             verdict = await asyncio.to_thread(
                 program.verdict, self._text, truncate=self._truncate, redact=self._redact
             )

@@ -22,7 +22,7 @@ from tessera.swarm.read_only import throwaway
 from tessera.swarm.read_only.agent import Agent, AgentError, CannotRun, OverBudget
 from tessera.swarm.review import isolation, prompt
 from tessera.swarm.review.preview import Preview
-from tessera.swarm.runners import task_prompt
+from tessera.swarm.runners import outages, task_prompt
 from tessera.swarm.runners.agent_limits.accounts import Accounts
 from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.runners.agent_limits.queue_budgets import QueueBudget
@@ -75,6 +75,7 @@ class Reviewer:
         self._workspaces = workspaces
         self._say = say
         self._runtime = runtime
+        self._outages = outages.Pauses()
         self._accounts = Accounts(store, runtime)
         approvals = Approvals(store, spec.name, say, runtime)
         self._budgets = {
@@ -116,7 +117,7 @@ class Reviewer:
         except OverBudget as error:
             raise GaveUp(_OVER_BUDGET) from error
         except AgentError as error:
-            self._pause_if_limited(error)
+            self._pause_if_limited(context.lease.task_id, error)
             raise
 
     def _prepare(self, candidate: Candidate, preview: Preview, review_id: str) -> str:
@@ -187,14 +188,16 @@ class Reviewer:
             if (polls := polls + 1) % USAGE_POLLS == 0:
                 await asyncio.to_thread(jobs.note, "in_progress")
 
-    def _pause_if_limited(self, error: AgentError) -> None:
+    def _pause_if_limited(self, task_id: str, error: AgentError) -> None:
         now_us = self._runtime.now_us()
+        problem, reason = "has reached its account's usage limit", recording.current().redact(str(error))
         if not error.may_be_limit or (until_us := paused_until(str(error), error.limit, now_us)) is None:
-            return
-        reason = recording.current().redact(str(error))
+            if not (pause := self._outages.seconds_after(task_id, reason)):
+                return
+            problem, reason, until_us = "is paused", f"{outages.REASON}: {reason}", now_us + pause * SECOND_US
         if self._accounts.pause(self._account, (until_us - now_us) / SECOND_US, reason):
             self._say(
-                f"the reviewer has reached its account's usage limit: {reason}\n"
+                f"the reviewer {problem}: {reason}\n"
                 f"Reviews wait until {rfc3339(until_us)[:16]} UTC. This does not count as a failure."
             )
         raise Limited from error

@@ -26,13 +26,17 @@ class Background:
         self._worktree = worktree
         self._own = self._sessions()
 
-    def commands(self, *, servers: bool = True) -> list[str]:
-        """Return the running command lines. Without `servers`, omit programs that listen on a TCP port."""
+    def commands(self, *, servers: bool = True, group: int | None = None) -> list[str]:
+        """Return the running command lines. Without `servers`, omit programs that listen on a TCP port.
+
+        With the process `group` of a plain command, return only what its shell started with `&`.
+        """
         found, omitted = {}, set(self._own)
         for process, session in self._sessions().items():
             with suppress(psutil.Error, OSError):  # the process has exited
                 stdin = os.path.realpath(f"/proc/{process.pid}/fd/0")
-                if process not in omitted and (session not in self._own.values() or stdin == os.devnull):
+                is_job = stdin == os.devnull and group in (None, os.getpgid(process.pid))
+                if process not in omitted and (is_job or (not group and session not in self._own.values())):
                     found[process] = " ".join(process.cmdline())[-COMMAND_CHARS_MAX:]
                     if not servers and _listens(process):
                         omitted.update([process], process.parents(), process.children(recursive=True))

@@ -53,6 +53,8 @@ class ShellCommandHandler(TaskHandler):
     ) -> Report | Park | None:
         launcher = self._workspaces.launcher(worktree)
         argv, named = self._command_in(worktree)
+        ending = await asyncio.to_thread(Ending, context, saved, worktree)
+        await asyncio.to_thread(ending.begin)
         recorder = recording.current()
         recorder.add("prompt", prompt)
         recorder.add("command", shlex.join(self._settings.spec.argv) or self._block.runs)
@@ -74,6 +76,7 @@ class ShellCommandHandler(TaskHandler):
                 warn=self._settings.say,
                 redact=recorder.redact,
             )
+            handler.after_success = ending.await_jobs
             try:
                 start = partial(self._start, worktree, tools.access + granted.access + named)
                 answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
@@ -88,7 +91,7 @@ class ShellCommandHandler(TaskHandler):
         if isinstance(answer, Release):
             return None
         await asyncio.to_thread(blockers.resolve, context)
-        return await asyncio.to_thread(Ending(context, saved, worktree).after_command, cast("str", answer))
+        return await asyncio.to_thread(ending.after_command, cast("str", answer))
 
     def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:
         """Return the agent's command line, and the sandbox access needed to read its program files."""

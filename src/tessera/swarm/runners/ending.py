@@ -44,6 +44,7 @@ class Ending:
         self._background: Background | None = None
         self.report: Report | None = None
         self._reminded: set[str] = set()
+        self._stopped: list[str] = []  # the unfinished background jobs of a plain command
         self._before_reminder = ""  # the final message of the turn that had no report
         if not saved.session:  # the first prompt has these answers
             saved.seen = [asked.question_id for asked in _asked(context.handover) if asked.answered_at]
@@ -80,11 +81,18 @@ class Ending:
             self.report, self._before_reminder = None, ""
         return step
 
+    def await_jobs(self, group: int) -> None:
+        """Give the background jobs in a plain command's process `group` time to finish after it."""
+        self._reminded.add(_RUNNING)  # a command cannot be reminded
+        self._stopped = self._running(BACKGROUND_SECONDS, group)
+
     def after_command(self, output: str) -> Report | Park:
         """Return the outcome of a plain command that exited with code 0, or a question for a person."""
         output = self._redact(output)
         if step := self._unfinished(output):
             return step
+        if self._stopped:
+            return self._leave_to_person(f"{_RUNNING}\n- {self._redact(self._stopped[-1])}\n", output)
         if self._saved.given_up and self._changes() in self._saved.given_up:
             return self._leave_to_person(_GIVEN_UP, output)
         return Report("no_change", output)  # the outcome is ignored if there is a commit
@@ -153,10 +161,11 @@ class Ending:
             f"Answer `{ACCEPT}` to take its work as it is. Any other answer is sent to the agent."
         )
 
-    def _running(self, seconds: float) -> list[str]:
+    def _running(self, seconds: float, group: int | None = None) -> list[str]:
         """Wait up to `seconds` for background commands. After a reminder, servers no longer count."""
         assert self._background is not None
-        while (found := self._background.commands(servers=_RUNNING not in self._reminded)) and seconds > 0:
+        servers = _RUNNING not in self._reminded
+        while (found := self._background.commands(servers=servers, group=group)) and seconds > 0:
             self._context.wait(POLL_SECONDS)
             seconds -= POLL_SECONDS
         return found

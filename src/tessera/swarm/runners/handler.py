@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -78,7 +77,7 @@ class TaskHandler(ABC):
         self._repository = settings.repository
         self._workspaces = settings.workspaces
         self._has_hinted = False
-        self._outages = Counter[str]()  # how often a provider outage has paused each task
+        self._outages = outages.Pauses()
         self._announced: dict[str, str] = {}  # the last question of each running task
         self._attempts = Attempts(
             settings.repository, settings.workspaces, settings.say, self.continues_work, self._shared_worktree
@@ -334,10 +333,9 @@ class TaskHandler(ABC):
         until_us = paused_until(error, limit, now_us)
         problem, task_id = "has reached its account's usage limit", context.lease.task_id
         if until_us is None:
-            pauses = self._outages.pop(task_id, 0)
-            if not outages.is_outage(error) or pauses == len(outages.PAUSES_SECONDS):
+            if not (pause := self._outages.seconds_after(task_id, error)):
                 raise Failed(error)
-            self._outages[task_id], until_us = pauses + 1, now_us + outages.PAUSES_SECONDS[pauses] * SECOND_US
+            until_us = now_us + pause * SECOND_US
             problem, error = "is paused", f"{outages.REASON}: {error.strip()[-MESSAGE_CHARS_MAX:]}"
         assert saved.account is not None
         seconds = (until_us - now_us) / SECOND_US

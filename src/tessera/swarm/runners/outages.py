@@ -20,6 +20,21 @@ _OUTAGE: Final = re.compile(
 )
 
 
+class Pauses:
+    """Counts the outages that each task has met in a row."""
+
+    def __init__(self) -> None:
+        self._counts: dict[str, int] = {}
+
+    def seconds_after(self, task_id: str, error: str) -> int:
+        """Return how long to pause after a task's `error`, or 0 if it counts as a failure."""
+        count = self._counts.pop(task_id, 0)
+        if not is_outage(error) or count == len(PAUSES_SECONDS):
+            return 0
+        self._counts[task_id] = count + 1
+        return PAUSES_SECONDS[count]
+
+
 def is_outage(error: str) -> bool:
     """Return True if an agent program's error message ends with a report of a provider outage."""
     lines = error.strip().splitlines()
