@@ -390,10 +390,12 @@ def test_a_replayed_validation_error_lists_its_problems(task):
     assert seen[0].startswith("('Review', 3, ")
 
 
-def test_a_worker_whose_lease_expired_between_steps_starts_no_further_step(task):
+def test_a_worker_whose_task_was_taken_between_steps_starts_no_further_step(task):
     def flow(context):
         context.step("one", task.model, "a")
-        task.world.pass_seconds(3_600)
+        for _ in range(2):  # the lease, and then the backoff
+            task.world.pass_seconds(3_600)
+            context.store.claim(context.lease.queue, "rival")
         context.step("two", task.model, "b")
 
     task.run(flow)

@@ -21,8 +21,7 @@ LITELLM_MODELS = {
     "litellm_anthropic": "anthropic/claude-sonnet-4-5",
     "litellm_gemini": "gemini/gemini-2.5-flash",
 }
-# Importing an SDK blocks the event loop, and on a busy machine that outlasts the default lease of 20 s.
-app = tessera.App("unused.db", queue="sdks", heartbeat_seconds=150)
+app = tessera.App("unused.db", queue="sdks")
 originals = {}  # what each URL first returned or raised in this process
 
 

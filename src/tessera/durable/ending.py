@@ -17,6 +17,7 @@ from tessera.durable.history.entries import CONTINUED, digest
 from tessera.durable.pauses import leaves
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait
+from tessera.worker.guarded_tasks import as_failure
 from tessera.worker.outcomes import Failed
 
 AGAIN: Final = object()  # in place of a result: run the function again under the same lease
@@ -34,7 +35,7 @@ def note_error(execution: Execution, error: BaseException) -> None:
     if all(isinstance(each, ContinueAsNew) for each in leaves(error)):
         execution.result = next(leaves(error))
     elif not isinstance(error, asyncio.CancelledError):
-        execution.error = error
+        execution.error = as_failure(error) if isinstance(error, SystemExit) else error
     elif execution.history.cancellation is None:
         execution.error = RuntimeError("the task function raised CancelledError")
 

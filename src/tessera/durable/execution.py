@@ -25,6 +25,7 @@ from tessera.durable.pauses import leaves
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
+from tessera.worker.outcomes import Stopped
 
 T = TypeVar("T")
 EFFECTS: Final = ("step", "question", "children")  # the kinds of call that the outside world notices
@@ -77,7 +78,7 @@ class Execution:
 
     def __init__(self, worker: Context, policy: Policy) -> None:
         self.worker, self.policy = worker, policy
-        self.held = worker.held_lease
+        self.held, worker.held_lease.will_retry = worker.held_lease, policy.will_retry
         self.journal = Journal(self.held)
         self.history = History(self.journal.save)
         self.root = Branch()
@@ -103,9 +104,14 @@ class Execution:
         """Return the seconds since this run of the task function started."""
         return (self.elapsed_us() - self._start_us) / SECOND_US
 
+    @property
+    def is_finishing_steps(self) -> bool:
+        """True while a stop waits for the running steps, which an exception in the function might cancel."""
+        return isinstance(self.interruption, Stopped) and bool(self.worker.activity.steps)
+
     def check(self) -> None:
         """Raise if this run was interrupted or has ended. Call this before each step and wait."""
-        if self.interruption is not None or self.is_over:
+        if (self.interruption is not None and not self.is_finishing_steps) or self.is_over:
             self.needs_cleanup = True
             raise self.interruption or asyncio.CancelledError
 
@@ -181,12 +187,15 @@ class Execution:
         return self.journal.barrier not in self.journal.unsent and self.held.seconds_left > 0
 
     async def prepare_effect(self) -> None:
-        """Make durable what has led to a step, and raise `StaleLease` if another worker may have the task."""
+        """Make durable what has led to a step, and wait for a live lease. Raise `StaleLease` otherwise."""
         await self.journal.flush(self.journal.barrier)
-        if self.held.seconds_left <= 0:  # the process may have been frozen
-            status, _ = await self.held.heartbeat()
-            if status not in (LeaseStatus.LIVE, LeaseStatus.UNKNOWN):
+        while self.held.seconds_left <= 0:  # the store is unavailable, or the process was frozen
+            status, pause = await self.held.heartbeat()
+            if status is LeaseStatus.LIVE:
+                return
+            if status is LeaseStatus.LOST or not self.held.is_patient:
                 raise StaleLease
+            await asyncio.sleep(pause)
 
     @contextmanager
     def interrupting(self) -> Iterator[None]:

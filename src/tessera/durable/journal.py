@@ -15,7 +15,7 @@ import msgspec
 
 from tessera import models
 from tessera.core import limits
-from tessera.core.errors import TesseraError
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.durable.history import legacy
 from tessera.durable.history.entries import (
     CONTINUED,
@@ -30,7 +30,9 @@ from tessera.durable.history.entries import (
 )
 from tessera.library import Tessera
 from tessera.worker.held_lease import HeldLease
+from tessera.worker.outcomes import Failed
 
+REQUEST_BYTES_MIN: Final = 32 << 10  # the smallest body limit of a proxy that the journal adapts to
 _EVENTS: Final = msgspec.json.Decoder(AnyEvent)
 _OVERSIZED: Final = {"type": "oversized"}  # in place of a large detail, which is then part of the output
 # A worker that knows only the first format fails on the missing run number, instead of repeating every step.
@@ -58,7 +60,7 @@ class Journal:
         self._held, self._store, self._task_id = held, held.link.store, held.lease.task_id
         self._sending = asyncio.Lock()
         self._numbers = count(1)
-        self._run = ""
+        self._run, self._bytes_max = "", limits.BLOB_BYTES_MAX  # per request
 
     async def create(self) -> list[Entry]:
         """Start the history. Return its entries if it exists already, as it does after a requeue."""
@@ -134,12 +136,20 @@ class Journal:
 
         Raises:
             StaleLease: The lease has ended. Nothing more can be recorded.
+            Failed: A proxy rejects a row even in small parts.
         """
         async with self._sending:
             while self.unsent if until is None else until in self.unsent:
-                if rows := [await self._within_limit(*item) for item in self._next_batch()]:
-                    await self._held.request(partial(self._send, rows))
-                    self._sent(rows)
+                try:
+                    if rows := [await self._within_limit(*item) for item in self._next_batch()]:
+                        await self._held.request(partial(self._send, rows))
+                        self._sent(rows)
+                except InvalidRequest as error:  # a proxy may limit the size of a request
+                    self._bytes_max //= 2
+                    largest = max((len(text) for _, text in self._next_batch()), default=0)
+                    if self._bytes_max < max(REQUEST_BYTES_MIN, largest / limits.BLOBS_PER_STEP_MAX):
+                        self._bytes_max = limits.BLOB_BYTES_MAX
+                        raise Failed(f"could not record a step: {error.detail}", retry=False) from error
 
     def flush_directly(self, store: Tessera, only: str = "") -> None:
         """Try to write one batch, or `only` one row, from the calling thread. `flush` handles what remains.
@@ -171,17 +181,17 @@ class Journal:
         return Entry(row.key, row.name, _EVENTS.decode(msgspec.json.encode(detail)), output, blobs)
 
     def _next_batch(self) -> list[tuple[Row, bytes]]:
-        batch, total = [], 0
+        batch, total = list[tuple[Row, bytes]](), 0
         for row, text in list(self.unsent.values())[: limits.STEPS_PER_RECORD_MAX]:
             total += min(len(text), limits.STEP_OUTPUT_BYTES_MAX) + limits.STEP_DETAIL_BYTES_MAX
-            if total > limits.BATCH_BYTES_MAX:
+            if batch and total > min(self._bytes_max, limits.BATCH_BYTES_MAX):
                 break
             batch.append((row, text))
         return batch
 
     async def _within_limit(self, row: Row, text: bytes) -> Row:
-        size, length = len(text), limits.BLOB_BYTES_MAX
-        if size <= limits.STEP_OUTPUT_BYTES_MAX:
+        size, length = len(text), self._bytes_max
+        if size <= min(length, limits.STEP_OUTPUT_BYTES_MAX):
             return row | {"output": msgspec.json.decode(text)}
         uploads = (partial(self._put, text[start : start + length]) for start in range(0, size, length))
         return row | {"output": None, "blobs": [await self._held.request(upload) for upload in uploads]}

@@ -16,6 +16,7 @@ from tessera.durable.execution import Execution, Policy
 from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.worker.context import Context
+from tessera.worker.guarded_tasks import Guarded
 
 SAVE_SECONDS: Final = 2.0  # for the results of finished steps, when the worker stops
 _DEFAULT: Final = Policy()
@@ -58,22 +59,24 @@ def _may_have_history(worker: Context, policy: Policy) -> bool:
 
 
 async def _run_on_loop(function: Callable[[TaskContext], Awaitable[Any]], calls: Dispatcher) -> None:
-    execution = calls.execution
+    execution, worker = calls.execution, calls.execution.worker
 
     async def task_function() -> None:
         current.set(context := TaskContext(calls))
         current_run.set(execution)
         try:
             execution.result = await function(context)
-        except (SystemExit, KeyboardInterrupt, GeneratorExit):
+        except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:  # raised again once the run has ended
             note_error(execution, error)
 
-    main = asyncio.Task(task_function())  # not through the loop's task factory, which may start it eagerly
+    # Not through the loop's task factory, which may start it eagerly.
+    main = worker.activity.runner = asyncio.Task(Guarded(task_function(), worker.activity))
     scheduler = calls.schedulers[main.get_loop()] = Scheduler(execution, calls.waits, calls.open, main)
     try:
-        await scheduler.ended
+        with worker._waiting(scheduler.wake):
+            await scheduler.ended
     except asyncio.CancelledError:  # the lease is lost, or the worker is stopping
         for task in await _unwind(calls, scheduler, main):
             task.cancel()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import threading
 from collections.abc import Iterator
 from concurrent.futures import wait
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from functools import partial
 from types import FunctionType
 from typing import Any, Final
 
+from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.plain_json import InvalidValue
 from tessera.durable import threads, values
@@ -27,11 +29,13 @@ from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.usage import RunningStep, Usage, running_step
 from tessera.triage.causes import truncate_error
+from tessera.worker import activity, reports
 from tessera.worker.attempt import is_async
-from tessera.worker.outcomes import Failed
+from tessera.worker.outcomes import Failed, Stopped
 
 # If the history lacks what cancelled a step, a replay waits this much longer for it to happen again.
 CANCEL_MARGIN_SECONDS: Final = 1.0
+POLL_SECONDS: Final = 0.1  # while a step waits to start
 
 
 class Step(Call):
@@ -57,6 +61,9 @@ class Step(Call):
             self._execution.interrupt(Failed(message, retry=False))
         super().__init__("step", name, inputs or calls.reader.of_step(name, function))
         self._usage, self._seconds, self._was_alone = Usage(), 0.0, True
+        self._activity = activity.Activity(
+            f"step {name!r}", None, options.timeout, calls.execution.worker.activity
+        )
         calls.place(self, options.key, partial(self._legacy_identity, name))
 
     async def run(self) -> Any:
@@ -183,43 +190,73 @@ class Step(Call):
     # Running
 
     async def _attempts(self) -> Any:
-        execution, seconds = self._execution, self._options.timeout
+        execution, seconds, pause = self._execution, self._options.timeout, 0.0
         while True:
-            if not execution.is_ready_for_effect:
-                await execution.on_loop(execution.prepare_effect())
+            for delay in self._delays(pause):
+                await (asyncio.sleep(delay) if delay else execution.on_loop(execution.prepare_effect()))
             try:
-                with self._attempt() as function:
+                with self._attempt(asyncio.current_task()) as function:
                     return await (_called(function) if seconds is None else self._within(seconds, function))
             except Exception as error:
-                if (pause := self._retry_pause(error)) is None:
-                    raise
+                pause = self._retry_pause(error)
             await execution.on_loop(execution.journal.flush())
-            await asyncio.sleep(pause)
 
     def _attempts_blocking(self) -> Any:
-        execution, seconds = self._execution, self._options.timeout
+        execution, seconds, pause = self._execution, self._options.timeout, 0.0
         while True:
-            if not execution.is_ready_for_effect:
-                execution.blocking(execution.prepare_effect())
+            for delay in self._delays(pause):
+                if delay:
+                    threading.Event().wait(delay)
+                else:
+                    execution.blocking(execution.prepare_effect())
             try:
-                with self._attempt() as function, loop_hooks.paused():
+                with self._attempt(threading.current_thread()) as function, loop_hooks.paused():
                     if seconds is None:
                         return threads.completed(function)
                     if wait(
                         [future := threads.in_thread(partial(threads.completed, function))], seconds
                     ).not_done:
-                        raise self._timeout()
+                        raise TimeoutError(self._report_timeout())
                     return future.result()
             except Exception as error:
-                if (pause := self._retry_pause(error)) is None:
-                    raise
+                pause = self._retry_pause(error)
             execution.blocking(execution.journal.flush())
-            with execution.interrupting():
-                execution.worker.wait(pause)
+
+    def _delays(self, pause: float) -> Iterator[float]:
+        """Yield the seconds to sleep before the step may start, and 0 when its effect must be prepared.
+
+        If the worker is stopping, raise `Stopped` once the running steps have finished. Steps inside those
+        still start.
+        """
+        execution, worker, is_outermost = self._execution, self._execution.worker, inside.get() is None
+        while pause > 0 and not (worker.lost or (worker.stopping and is_outermost)):
+            yield min(pause, POLL_SECONDS)
+            pause -= POLL_SECONDS
+        if not execution.is_ready_for_effect:
+            yield 0
+        if worker.lost or (worker.stopping and is_outermost):
+            execution.interruption = execution.interruption or (StaleLease() if worker.lost else Stopped())
+            while execution.is_finishing_steps and not worker.lost:
+                yield POLL_SECONDS
+            raise execution.interruption
 
     async def _within(self, seconds: float, function: partial[Any]) -> Any:
+        loop, step, worker, why = asyncio.get_running_loop(), self._activity, self._execution.worker, ""
+        alarm: asyncio.TimerHandle
+
+        def expire() -> None:
+            nonlocal alarm, why
+            if why:  # the step has ignored its cancellation
+                worker.loop.call_soon_threadsafe(worker.activity.time_out, why)
+            elif step.delayed_seconds:
+                alarm, step.delayed_seconds = loop.call_later(step.delayed_seconds, expire), 0.0
+            else:
+                alarm, why = loop.call_later(activity.CLEANUP_SECONDS, expire), self._report_timeout()
+                timeout.reschedule(loop.time())
+
+        alarm = loop.call_later(seconds, expire)
         try:
-            async with asyncio.timeout(seconds) as timeout:
+            async with asyncio.timeout(None) as timeout:
                 return await _called(function)
         except (TimeoutError, asyncio.CancelledError) as error:
             # Before Python 3.11.3, a timeout during a clean-up raises `CancelledError`.
@@ -228,11 +265,20 @@ class Step(Call):
                 and (task := asyncio.current_task())
                 and task.cancelling() <= self.cancellations
             ):
-                raise self._timeout() from error
+                raise TimeoutError(why) from error
             raise
+        finally:
+            alarm.cancel()
 
-    def _timeout(self) -> TimeoutError:
-        return TimeoutError(f"step {self.name!r} did not finish within {self._options.timeout:g} s")
+    def _report_timeout(self) -> str:
+        """Log where the step has timed out, and return the error message."""
+        lease, why = (
+            self._execution.held.lease,
+            f"step {self.name!r} did not finish within {self._options.timeout:g} s",
+        )
+        reports.log.warning("%s (%s): timed out: %s", lease.task_id, lease.kind, self._activity.position())
+        self._activity.abandon_threads()
+        return why
 
     @contextmanager
     def _occupying(self, task: asyncio.Task[Any] | None) -> Iterator[None]:
@@ -251,17 +297,19 @@ class Step(Call):
                 scheduler.wake()
 
     @contextmanager
-    def _attempt(self) -> Iterator[partial[Any]]:
+    def _attempt(self, runner: threading.Thread | asyncio.Task[Any] | None) -> Iterator[partial[Any]]:
         """Context manager that yields the function to call, and measures the call."""
         execution, key, test = self._execution, self.identity.key, interceptor.get()
         execution.check()
-        if execution.worker.lost or execution.worker.stopping:
-            with execution.interrupting():
-                execution.worker.check()
-        execution.has_run_step = True
+        execution.has_run_step, self._activity.runner = True, runner
+        execution.worker.activity.steps.append(self._activity)
         step = RunningStep(key, self.name, self._idempotency_key, self._usage)
         tokens, start_us = (
-            (running_step.set(step), inside.set(Inside(execution, key))),
+            (
+                running_step.set(step),
+                inside.set(Inside(execution, key)),
+                activity.current.set(self._activity),
+            ),
             execution.elapsed_us(),
         )
         try:
@@ -269,6 +317,8 @@ class Step(Call):
         finally:
             running_step.reset(tokens[0])
             inside.reset(tokens[1])
+            activity.current.reset(tokens[2])
+            execution.worker.activity.steps.remove(self._activity)
             self._seconds = (execution.elapsed_us() - start_us) / SECOND_US
 
     def _idempotency_key(self) -> str:
@@ -284,18 +334,25 @@ class Step(Call):
             execution.journal.flush_directly(execution.worker.store, only=entry.key)
         return digest(execution.journal.scope, call.key)
 
-    def _retry_pause(self, error: Exception) -> float | None:
-        """Record a failure and return the seconds until the step's next try, or None if it gets none."""
+    def _retry_pause(self, error: Exception) -> float:
+        """Record a failure and return the seconds until the step's next try. Raise it if there is none."""
         execution, options, history = self._execution, self._options, self._execution.history
         assert self.record is not None
         has_retries = self.record.retries < (options.retries or 0)
-        if execution.interruption or not (has_retries and options.is_retryable(error)):
-            return None
+        if not (self._is_own(error) and has_retries and options.is_retryable(error)):
+            raise error
         self._append(events.Retried(self.identity), None, error)
         inner = sum(each.end.bit for each in history.inside(self.identity.key) if each.end)
         history.withdraw(inner & history.setbacks)
         return (
             0 if interceptor.get() else options.pause(self.record.retries, error, execution.held.link.runtime)
+        )
+
+    def _is_own(self, error: BaseException) -> bool:
+        """Return True unless the interruption of the run may have caused the step's exception."""
+        cause = self._execution.interruption
+        return cause is None or (
+            isinstance(cause, Stopped) and not isinstance(error, Stopped | asyncio.CancelledError)
         )
 
     # Recording
@@ -304,7 +361,7 @@ class Step(Call):
         """Append the step's outcome. Return the entry, and the result as every replay will see it."""
         execution, call = self._execution, self.identity
         is_cancelled = isinstance(error, asyncio.CancelledError)
-        if error is not None and (execution.is_over or execution.interruption):  # not the step's own failure
+        if error is not None and (execution.is_over or not self._is_own(error)):
             self._record_costs([self._usage.fields])
             raise error
         changes = self._changes()
@@ -360,4 +417,6 @@ async def _called(function: partial[Any]) -> Any:
     if type(function.func) is FunctionType and function.func.__code__.co_flags & inspect.CO_COROUTINE:
         return await function()
     value = function() if is_async(inspect.unwrap(function.func)) else await threads.from_thread(function)
+    if step := activity.current.get():
+        step.runner = asyncio.current_task()
     return await value if inspect.isawaitable(value) else value

@@ -10,6 +10,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
+from tessera.worker import activity
+
 
 def completed(function: Callable[[], Any]) -> Any:
     """Call a function, and run the coroutine that it may return."""
@@ -49,5 +51,8 @@ def in_thread(function: Callable[[], Any]) -> Future[Any]:
             except BaseException as error:  # raised in the caller
                 future.set_exception(error)
 
-    threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True).start()
+    thread = threading.Thread(target=contextvars.copy_context().run, args=(run,), daemon=True)
+    if (step := activity.current.get()) is not None:
+        step.runner = thread
+    thread.start()
     return future

@@ -20,7 +20,7 @@ from tessera.core.names import FAILED_CHILDREN
 from tessera.core.runtime import Runtime
 from tessera.queue.models import Lease, Receipt
 from tessera.triage.causes import truncate_error
-from tessera.worker import children, reports
+from tessera.worker import activity, children, guarded_tasks, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
 from tessera.worker.held_lease import HeldLease, LeaseStatus
@@ -30,6 +30,7 @@ from tessera.worker.shared_timer import SharedTimer
 
 Handler = Callable[[Lease, Context], Any]
 SHUTDOWN_SECONDS: Final = 2.0  # how long a worker that is shutting down waits for the store
+TIMED_OUT: Final = "timed out after the queue's `lease_seconds` without progress"
 _NOT_RETRIED: Final = "The task is not retried, because the work would be repeated"
 _OUTPUT_ADVICE: Final = "return JSON data of at most 1 MiB, and store anything larger as a blob"
 _SPLIT_TWICE: Final = (
@@ -54,20 +55,21 @@ class Attempt:
 
     def __init__(self, held: HeldLease, context: Context, timer: SharedTimer, runtime: Runtime) -> None:
         self._timer = timer
-        self._held = held
-        self._context = context
+        self.held = held
+        self.context = context
         self._runtime = runtime
         self._start_us = runtime.elapsed_us()
         self._loop = asyncio.get_running_loop()
         self._ended: asyncio.Future[Any] = self._loop.create_future()
         self._variables = contextvars.copy_context()  # includes the trace context
         self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
-        self._handed_back = False
+        self._handed_back, self._why_lost = False, ""
+        self._timeout: asyncio.Task[Report] | None = None
         self.unfit: Unfit | None = None
 
     def stop(self) -> None:
         """Ask the handler to stop."""
-        self._context.tell_stopping()
+        self.context.tell_stopping()
 
     def give_up(self, at_once: bool) -> None:
         """Stop waiting for the handler because the worker is shutting down, and release the task.
@@ -77,16 +79,25 @@ class Attempt:
         If the handler has already returned a result, that result is submitted instead, with retries until the
         lease expires. Set `at_once` to limit those retries to `SHUTDOWN_SECONDS` too.
         """
-        self._held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
-        self._context.tell_stopping()
+        self.held.limit_wait(SHUTDOWN_SECONDS, results=at_once)
+        self.context.tell_stopping()
         self._ended.cancel()  # interrupts a coroutine; a thread keeps running and its result is ignored
+        self._timer.schedule(self._abandon, activity.CLEANUP_SECONDS)
+
+    def disown(self, why: str) -> None:
+        """Stop the handler, because the watchdog is ending its lease. Safe in any thread."""
+        self._why_lost, self.context._lost, self.held.is_patient = why, True, False
+        self._loop.call_soon_threadsafe(self._lose)
 
     async def run(self, handler: Handler, on_loop: bool) -> Report:
         """Run the handler, end the lease and return a report. Set `on_loop` for an `async` handler."""
-        held = self._held
-        held.when_progressed = self._hasten_heartbeat
+        held = self.held
+        held.when_progressed, held.is_patient = self._hasten_heartbeat, True
+        self.context.activity.time_out = self._time_out
         self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, held.seconds_left / 2)))
         try:
+            if held.seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
+                self._lose()  # the claim's response was read too late
             if held.lease.children and children.may_lack_outputs(held.lease):
                 await self._load_child_outputs()
             await self._call(handler, on_loop)
@@ -96,7 +107,9 @@ class Attempt:
                 await self._call(handler, on_loop)
             return await self._finish()
         finally:
-            held.when_progressed = None
+            held.when_progressed, held.is_patient = None, False
+            self.context.activity.time_out, self.context.activity.runner = str, None
+            self._timer.cancel(self._abandon)
             self._timer.cancel(self._beat)
             if self._heartbeat is not None:
                 self._heartbeat.cancel()
@@ -110,14 +123,14 @@ class Attempt:
 
         If fetching fails, the error is stored in `_ended` and the handler does not run.
         """
-        self._ended = self._loop.create_task(self._held.load_child_outputs())
+        self._ended = self._loop.create_task(self.held.load_child_outputs())
         await self._until_ended()
         if not self._ended.cancelled() and self._ended.exception() is None:
             self._ended = self._loop.create_future()
 
     async def _call(self, handler: Handler, on_loop: bool) -> None:
         """Run the handler. Skip it if the attempt has already ended or the worker is stopping."""
-        if not (self._ended.done() or self._context.stopping or self._context.lost):
+        if not (self._ended.done() or self.context.stopping or self.context.lost):
             self._start(handler, on_loop)
             await self._until_ended()
 
@@ -126,17 +139,20 @@ class Attempt:
         return isinstance(outcome, Split) and outcome.children in ([], ())
 
     def _start(self, handler: Handler, on_loop: bool) -> None:
+        running, variables = self.context.activity, contextvars.copy_context()  # with the trace context
+        variables.run(activity.current.set, running)
         if on_loop:
-            self._ended = self._loop.create_task(handler(self._held.lease, self._context))
+            work = handler(self.held.lease, self.context)
+            self._ended = running.runner = variables.run(self._loop.create_task, work)
         else:
-            name = f"tessera-handler-{self._held.lease.task_id}"
-            run = contextvars.copy_context().run  # propagates the trace context
-            threading.Thread(target=run, args=(self._in_thread, handler), name=name, daemon=True).start()
+            name, arguments = f"tessera-handler-{self.held.lease.task_id}", (self._in_thread, handler)
+            running.runner = threading.Thread(target=variables.run, args=arguments, name=name, daemon=True)
+            running.runner.start()
 
     def _in_thread(self, handler: Handler) -> None:
         result, failure = None, None
         try:
-            result = handler(self._held.lease, self._context)
+            result = handler(self.held.lease, self.context)
         except BaseException as error:  # every exception is handled on the event loop
             failure = error
         with suppress(RuntimeError):  # the loop is closed: the worker has abandoned this handler
@@ -165,43 +181,78 @@ class Attempt:
         self._heartbeat = asyncio.create_task(self._send_heartbeat(), context=self._variables)
 
     def _hasten_heartbeat(self) -> None:
-        if (seconds := self._held.seconds_until_progress()) is not None:
+        if (seconds := self.held.seconds_until_progress()) is not None:
             self._timer.hasten(self._beat, seconds)
 
     async def _send_heartbeat(self) -> None:
         """Send a heartbeat and schedule the next one.
 
-        If the lease has ended, interrupt the handler, unless the handler ended the lease itself.
+        If the lease has ended, interrupt the handler, unless the handler ended the lease itself. If it
+        expires during an outage, a durable task continues, as does a thread that does not ask about it.
         """
-        status, pause = await self._held.heartbeat()
-        if status in (LeaseStatus.LIVE, LeaseStatus.UNKNOWN):
+        held, context = self.held, self.context
+        status, pause = (LeaseStatus.LOST, 0.0) if context._lost else await held.heartbeat()
+        context._is_in_doubt = status is LeaseStatus.EXPIRED and not (held.will_retry or self._ended.done())
+        if status is LeaseStatus.TIMED_OUT:
+            self._time_out(f"{TIMED_OUT}: {[context.activity, *context.activity.steps][-1].position()}")
+        elif status is LeaseStatus.LOST and not context._lost and await held.was_handed_back():
+            self._handed_back = True
+        elif status is LeaseStatus.LOST or (
+            context._is_in_doubt and (context._waiters or isinstance(self._ended, asyncio.Task))
+        ):
+            self._lose()
+        else:
             self._heartbeat = None
             self._timer.schedule(self._beat, pause)
             self._hasten_heartbeat()
-            return
-        if status is LeaseStatus.LOST and await self._held.was_handed_back():
-            self._handed_back = True
-            return
-        self._context.tell_lost()
+
+    def _lose(self) -> None:
+        """Interrupt the handler. If it continues, it keeps its slot until it would have timed out."""
+        self.held.is_patient = False
+        self.context.tell_lost()
         if isinstance(self._ended, asyncio.Task):
             self._ended.cancel()
+        if not self._ended.done():
+            self._timer.schedule(
+                self._abandon, max(0.0, self.held.hard_seconds_left) + activity.CLEANUP_SECONDS
+            )
+
+    def _time_out(self, why: str) -> None:
+        """Fail the attempt now, while its lease is live, and give the handler a moment to clean up."""
+        if not (self._ended.done() or self.context._lost):
+            reports.log.warning("%s (%s): %s", self.held.lease.task_id, self.held.lease.kind, why)
+            failing = self._submit_failure(why, retry=self.held.has_retries)
+            self._timeout = self._variables.copy().run(asyncio.create_task, failing)
+            self.context.activity.abandon_threads()
+            self._lose()
+            self._timer.cancel(self._beat)
+            self._timer.schedule(self._abandon, activity.CLEANUP_SECONDS)
+
+    def _abandon(self) -> None:
+        """Stop waiting for a handler that ignores its interruption, unless it supervises a program."""
+        if self.held.shows_life is None and self._ended.cancel():
+            self.context.activity.abandon_threads()
+            guarded_tasks.close_cancelled(self.context.activity)
 
     # After the handler has finished
 
     async def _finish(self) -> Report:
-        if self._context.lost:
+        if self.context._lost:
             self._discard_outcome()
-            why = self._held.why_lost() or "the lease ended while the handler was running"
+            if self._timeout is not None:
+                with suppress(errors.TesseraError):
+                    return await self._timeout
+            why = self._why_lost or self.held.why_lost() or "the lease ended while the handler was running"
             return self._report(reports.LOST, why)
         outcome = self._outcome()
         try:
             return await self._apply_outcome(outcome)
         except errors.TesseraError as rejection:
-            if self._handed_back or await self._held.was_handed_back():
+            if self._handed_back or await self.held.was_handed_back():
                 return self._report(reports.HANDED_BACK)
             unanswered = isinstance(rejection, TRANSIENT_ERRORS) and not isinstance(outcome, Release)
             why = f"{rejection.code}: {rejection.detail}"
-            if isinstance(rejection, errors.StaleLease) and (cause := self._held.why_lost()):
+            if isinstance(rejection, errors.StaleLease) and (cause := self.held.why_lost()):
                 why = f"{rejection.code}: {cause}"
             return self._report(reports.LOST, why, result_lost=unanswered)
 
@@ -218,17 +269,17 @@ class Attempt:
     def _apply_outcome(self, outcome: Any) -> Awaitable[Report]:
         match outcome:
             case Release():
-                return self._transition(self._held.release(outcome), reports.RELEASED, outcome)
+                return self._transition(self.held.release(outcome), reports.RELEASED, outcome)
             case Split([]):
                 return self._submit_failure(_SPLIT_TWICE, retry=False)
             case Split(specs):
-                return self._transition(self._held.split(specs), reports.SPLIT)
+                return self._transition(self.held.split(specs), reports.SPLIT)
             case Park(reason, resume_within, input_schema):
-                parking = self._held.park(reason, resume_within, input_schema)
+                parking = self.held.park(reason, resume_within, input_schema)
                 return self._transition(parking, reports.PARKED)
             case Suspend(fields, word):
                 sleep = Release(fields["wake_in"], reason="sleeping") if word == reports.RELEASED else None
-                return self._transition(self._held.suspend(fields), word, sleep)
+                return self._transition(self.held.suspend(fields), word, sleep)
             case errors.StaleLease():  # raised by the handler's own store call or by `Context.check`
                 raise outcome
             case BaseException():
@@ -259,7 +310,7 @@ class Attempt:
 
     async def _submit_success(self, output: Any) -> Report:
         try:
-            receipt = await self._held.submit(True, output, None)
+            receipt = await self.held.submit(True, output, None)
         except errors.InvalidRequest as rejection:
             return await self._submit_invalid(f"the output was rejected: {rejection.detail}", _OUTPUT_ADVICE)
         if receipt.replayed and receipt.sha256 != self._hash(receipt, output):
@@ -280,16 +331,16 @@ class Attempt:
             from tessera.worker import tracebacks  # imported lazily: only failures need it
 
             text = tracebacks.formatted(traced)
-            await self._held.store_traceback(text)
-        output = FAILED_CHILDREN if children.caused(error, self._held.lease) else None
+            await self.held.store_traceback(text)
+        output = FAILED_CHILDREN if children.caused(error, self.held.lease) else None
         return replace(await self._submit_failure(why, retry=retry, output=output), traceback=text)
 
     async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:
         error = truncate_error(why)
-        receipt = await self._held.submit(False, output, error, retry=retry)
+        receipt = await self.held.submit(False, output, error, retry=retry)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)
-        retry_at = await self._held.retry_at(receipt)
+        retry_at = await self.held.retry_at(receipt)
         when = f" and will be retried at {retry_at[11:19]} UTC" if retry_at else ""
         return self._report(reports.FAILED, f"the task is now {receipt.state}{when}; {error}", receipt)
 
@@ -318,7 +369,7 @@ class Attempt:
         output: Any = None,
     ) -> Report:
         seconds = (self._runtime.elapsed_us() - self._start_us) / SECOND_US
-        return Report(self._held.lease, word, seconds, why, receipt, result_lost, output)
+        return Report(self.held.lease, word, seconds, why, receipt, result_lost, output)
 
 
 def _describe(release: Release) -> str:

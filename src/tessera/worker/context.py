@@ -12,11 +12,11 @@ from typing import Any, Final, TypeVar
 from tessera import models
 from tessera.core.errors import StaleLease
 from tessera.library import Tessera
+from tessera.worker.activity import Activity
 from tessera.worker.held_lease import HeldLease
 from tessera.worker.outcomes import Stopped
 
 T = TypeVar("T")
-AnyEvent = TypeVar("AnyEvent", threading.Event, asyncio.Event)
 ANSWER_POLL_SECONDS: Final = 1.0  # interval between checks for an answer
 
 
@@ -25,7 +25,7 @@ class Context:
 
     The worker passes a `Context` to each handler; do not create one yourself. It is safe to use from the
     handler's thread or coroutine. Methods that call the store are synchronous, so an `async` handler should
-    run them with `asyncio.to_thread` to avoid delaying heartbeats.
+    run them with `asyncio.to_thread` to avoid delaying other tasks.
 
     Example:
         @worker.handles("book")
@@ -43,9 +43,9 @@ class Context:
         self._store = store
         self._held = holding
         self._loop = asyncio.get_running_loop()
-        self._lost = False
-        self._stopping = False
-        self._waiters: list[threading.Event | asyncio.Event] = []  # set when the handler should stop
+        self._lost = self._is_in_doubt = self._stopping = False
+        self._waiters: list[Callable[[], None]] = []  # called when the handler should stop
+        self.activity = Activity()
 
     @property
     def store(self) -> Tessera:
@@ -97,6 +97,7 @@ class Context:
         """
         fields = {"progress": line, "fraction": fraction}
         given = {name: value for name, value in fields.items() if value is not None}
+        self._held.checkpoint_saved()  # counts even if the event loop is blocked
         self._loop.call_soon_threadsafe(self._held.report_progress, given)
 
     def checkpoint(self, value: Any) -> None:
@@ -172,6 +173,8 @@ class Context:
     @property
     def lost(self) -> bool:
         """True if the lease expired or the task was cancelled. The handler's result will be discarded."""
+        if self._is_in_doubt:  # the handler may now cut its work short, so its result no longer counts
+            self._lost = True
         return self._lost
 
     @property
@@ -198,7 +201,7 @@ class Context:
             Stopped: The worker is shutting down. If the exception propagates, the task is released without
                 counting a failure.
         """
-        if self._lost:
+        if self.lost:
             raise StaleLease
         if self._stopping:
             raise Stopped
@@ -213,7 +216,7 @@ class Context:
             StaleLease: The lease was lost.
             Stopped: The worker is shutting down.
         """
-        with self._waiting(threading.Event()) as interrupted:
+        with self._waiting((interrupted := threading.Event()).set):
             interrupted.wait(seconds)
         self.check()
 
@@ -222,19 +225,19 @@ class Context:
 
         An `async` handler can await this to learn when it should stop.
         """
-        with self._waiting(asyncio.Event()) as interrupted:
+        with self._waiting((interrupted := asyncio.Event()).set):
             await interrupted.wait()
 
     @contextmanager
-    def _waiting(self, event: AnyEvent) -> Iterator[AnyEvent]:
-        """Set `event` if the lease is lost or the worker starts shutting down during the `with` block."""
-        self._waiters.append(event)  # before the check, because the event loop may interrupt in between
+    def _waiting(self, wake: Callable[[], None]) -> Iterator[None]:
+        """Call `wake` if the lease is lost or the worker starts shutting down during the `with` block."""
+        self._waiters.append(wake)  # before the check, because the event loop may interrupt in between
         try:
-            if self._lost or self._stopping:
-                event.set()
-            yield event
+            if self.lost or self._stopping:
+                wake()
+            yield
         finally:
-            self._waiters.remove(event)
+            self._waiters.remove(wake)
 
     def _with_token(self, action: Callable[[int], T]) -> T:
         """Call `action` with the lease's fencing token.
@@ -246,6 +249,8 @@ class Context:
         try:
             return action(token)
         except StaleLease:
+            if self.lease.fencing_token != token:
+                return action(self.lease.fencing_token)
             if not self._held.may_have_changed(token):
                 raise
             return action(self._store.heartbeat(self.lease.task_id, token, renew=True).fencing_token)
@@ -268,7 +273,7 @@ class Context:
         Args:
             tell: Called on the worker's event loop with each renewed lease.
         """
-        self._held.when_renewed = tell
+        self._held.when_renewed = lambda lease: self._loop.call_soon_threadsafe(tell, lease)
 
     def shows_life(self, look: Callable[[], bool]) -> None:
         """Set a callback that tells the worker whether the work is still active.
@@ -292,5 +297,5 @@ class Context:
         self._interrupt()
 
     def _interrupt(self) -> None:
-        for event in self._waiters.copy():
-            event.set()
+        for wake in self._waiters.copy():
+            wake()

@@ -1,6 +1,6 @@
 """Keep a worker's lease alive with heartbeats, and report the task's outcome to the store.
 
-Requests are retried while the store is unavailable.
+Requests are retried while the store is unavailable, and a lease that lapsed meanwhile is reclaimed.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from enum import Enum
 from functools import partial
+from math import inf
 from typing import Any, Final, TypeVar
 
 from msgspec import Struct, structs
@@ -20,11 +21,12 @@ from tessera.client import AsyncTessera
 from tessera.core import errors
 from tessera.core.limits import CHILDREN_PER_SPLIT_MAX, SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.queue.lapses import LAPSED
 from tessera.worker import children
-from tessera.worker.batches import TRANSIENT_ERRORS, Batcher
+from tessera.worker.batches import TRANSIENT_ERRORS, UNKNOWN_OPERATION, Batcher
 from tessera.worker.free_slots import Slot
 from tessera.worker.lease_clock import StoreClock, deadline_us
-from tessera.worker.outcomes import Release
+from tessera.worker.outcomes import Failed, Release
 from tessera.worker.shared_timer import SharedTimer
 
 HEARTBEAT_SECONDS_MIN: Final = 0.2
@@ -36,6 +38,9 @@ QUERY_SECONDS: Final = 2.0  # timeout for queries about the state of a lease
 WARN_AFTER_SECONDS: Final = 1.0  # delay before warning that the store has not accepted a result
 CHECKS_BEFORE_WARNING: Final = 10  # spread over that delay; a blocked event loop uses up only one
 PROGRESS_SECONDS: Final = 1.0  # minimum interval between heartbeats that carry progress
+EARLY_RENEWAL_HEARTBEATS: Final = 5  # a lease that an outage takes to its maximum duration is lost for good
+EXCUSES_MAX: Final = 3  # renewals without progress, for a task that others' blocking calls have delayed
+_REJECTIONS: Final = (errors.StaleLease, errors.ScopeDenied)  # the second follows a change of the API key
 T = TypeVar("T")
 log = logging.getLogger("tessera.worker")
 
@@ -47,13 +52,14 @@ class LeaseStatus(Enum):
     UNKNOWN = "the store is unavailable and the lease may still be live"
     LOST = "the store rejected the heartbeat"
     EXPIRED = "the store is unavailable and the lease has expired by the local clock"
+    TIMED_OUT = "the lease is about to reach its maximum duration, and the handler shows no progress"
 
 
 class Link(Struct, frozen=True):
     """The store connection, batchers, clock and timer that a worker uses for all of its leases.
 
     `on_submit_delayed` is called if the store is slow to accept a result. It receives the lease, and the
-    total number of seconds for which the worker will keep trying.
+    minimum number of seconds for which the worker will keep trying.
     """
 
     store: AsyncTessera
@@ -70,7 +76,15 @@ class HeldLease:
 
     The store decides whether the lease is still valid. While the store is unavailable, the worker estimates
     the expiry with its own clock. At worst, the worker abandons the task too early, and the task is retried.
+
+    Attributes:
+        is_patient: Retry requests for as long as an outage lasts, instead of until the lease expires.
+            This does not apply to a program's result, whose loss `tessera work` reports in its exit code.
+        will_retry: Set for a durable task. Tells whether an error after so many failures leads to a retry.
     """
+
+    is_patient = False
+    will_retry: Callable[[BaseException, float], bool] | None = None
 
     def __init__(self, link: Link, lease: models.Lease, slot: Slot | None = None) -> None:
         """Track a newly claimed lease.
@@ -80,7 +94,7 @@ class HeldLease:
         """
         self.lease = lease
         self.link = link
-        self.received_us = link.runtime.elapsed_us()
+        self.received_us = self._sent_us = link.runtime.elapsed_us()
         self._slot = slot
         self._store = link.store
         self._runtime = link.runtime
@@ -95,13 +109,13 @@ class HeldLease:
         self._result_seconds: float | None = None
         self._unsent_progress: dict[str, Any] = {}  # progress to send with the next heartbeat
         self._has_progress = False  # reported since the last heartbeat was sent
-        self._progress_sent_us = 0
+        self._progress_sent_us = self._excuses = 0
         self.when_progressed: Callable[[], None] | None = None
-        self.when_renewed: Callable[[models.Lease], None] | None = None
+        self.when_renewed: Callable[[models.Lease], object] | None = None
         self.shows_life: Callable[[], bool] | None = None  # True if the work was active since the last call
         self._made_progress = False  # this process reported progress under the current lease
         self._last_progress_at: str | None = None  # of the report that justified the last renewal
-        self._may_renew = True
+        self._may_renew, self._expires_at = True, lease.expires_at
         self._was_cancelled = False
         self._renewing_token: int | None = None  # the fencing token for which a renewal was requested
 
@@ -114,15 +128,37 @@ class HeldLease:
         return (self._deadline_us - self._runtime.elapsed_us()) / SECOND_US
 
     @property
+    def hard_seconds_left(self) -> float:
+        """The seconds until the lease reaches its maximum duration."""
+        return (self._clock.local_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()) / SECOND_US
+
+    @property
     def interval_seconds(self) -> float:
         """The seconds between this worker's heartbeats: half of the queue's `heartbeat_seconds`."""
         return max(HEARTBEAT_SECONDS_MIN, self.lease.heartbeat_seconds / 2)
 
+    @property
+    def has_retries(self) -> bool:
+        """False if a timeout must be the task's final failure, whatever its queue allows."""
+        return self.will_retry is None or self.will_retry(Failed(), self.lease.failures)
+
+    @property
+    def seconds_until_timeout(self) -> float:
+        """The seconds until the handler times out, or infinity while heartbeats still extend the lease.
+
+        A handler that supervises a program (`shows_life`) stops it once the lease has lapsed instead.
+        """
+        is_last = self._expires_at == self.lease.hard_expires_at and self.shows_life is None
+        return self.seconds_left + self._clock.uncertainty_seconds if is_last else inf
+
+    @property
+    def _seconds_since_heartbeat(self) -> float:
+        return (self._runtime.elapsed_us() - self._sent_us) / SECOND_US
+
     def report_progress(self, progress: dict[str, Any]) -> None:
         """Add progress to the next heartbeat and send that heartbeat early."""
         self._unsent_progress |= progress
-        self._made_progress = True
-        self._has_progress = True
+        self._made_progress = self._has_progress = True
         if self.when_progressed is not None:
             self.when_progressed()
 
@@ -150,7 +186,24 @@ class HeldLease:
             return None
         return max(0.0, PROGRESS_SECONDS - (self._runtime.elapsed_us() - self._progress_sent_us) / SECOND_US)
 
-    async def heartbeat(self) -> tuple[LeaseStatus, float]:
+    async def stand_in(self, link: Link, *, is_excused: bool) -> LeaseStatus:
+        """Send a heartbeat through the watchdog's `link`, if one is due.
+
+        Set `is_excused` if other code keeps the handler from making progress.
+        """
+        is_ending = self.seconds_until_timeout < self.interval_seconds
+        if (
+            is_ending
+            and is_excused
+            and self.is_patient
+            and not self._made_progress
+            and self._excuses < EXCUSES_MAX
+        ):
+            self._made_progress, self._excuses = True, self._excuses + 1
+        is_due = self._seconds_since_heartbeat >= min(self.interval_seconds, abs(self.seconds_left))
+        return (await self.heartbeat(link))[0] if is_due else LeaseStatus.UNKNOWN
+
+    async def heartbeat(self, link: Link | None = None) -> tuple[LeaseStatus, float]:
         """Send a heartbeat. Return the lease's status and the seconds until the next heartbeat is due.
 
         Heartbeats can extend a lease only up to a maximum duration. Near that limit, if the handler is still
@@ -161,65 +214,86 @@ class HeldLease:
         progress, self._unsent_progress = self._unsent_progress, {}
         self._has_progress = False
         self._progress_sent_us = self._runtime.elapsed_us() if progress else self._progress_sent_us
-        token = self.lease.fencing_token
-        renew = self._may_renew and (self._renewing_token == token or await self._needs_renewal())
+        link, token, self._sent_us = link or self.link, self.lease.fencing_token, self._runtime.elapsed_us()
+        renew = self._may_renew and (self._renewing_token == token or await self._needs_renewal(link))
+        if not renew and self.seconds_until_timeout <= 0:
+            return LeaseStatus.TIMED_OUT, RETRY_SECONDS
         if renew:
             self._renewing_token = token
         request = {"task_id": self.lease.task_id, "fencing_token": token, **progress}
         seconds = self.seconds_left + self._clock.uncertainty_seconds
         try:
-            async with asyncio.timeout(max(HEARTBEAT_TIMEOUT_SECONDS_MIN, seconds)):
-                lease = await self.link.heartbeats.call(request | {"renew": True} if renew else request)
+            async with asyncio.timeout(
+                max(HEARTBEAT_TIMEOUT_SECONDS_MIN, seconds, min(-seconds, END_SECONDS_MIN))
+            ):
+                try:
+                    self._update(await link.heartbeats.call(request | {"renew": True} if renew else request))
+                except _REJECTIONS as error:
+                    # A program has the old token in its environment, so a lapse stops it.
+                    may_continue = self.shows_life is None or isinstance(error, errors.ScopeDenied)
+                    if not (may_continue and await self._recover(link, token, error)):
+                        raise
         except (*TRANSIENT_ERRORS, TimeoutError):
             self._unsent_progress = progress | self._unsent_progress
             left = self.seconds_left
             status = LeaseStatus.UNKNOWN if left > 0 else LeaseStatus.EXPIRED
-            return status, min(RETRY_SECONDS, self.interval_seconds, max(0, left))
+            return status, min(RETRY_SECONDS, self.interval_seconds, left if left > 0 else inf)
         except errors.TesseraError as error:
             if renew and isinstance(error, errors.InvalidRequest | errors.Forbidden):
                 self._may_renew = False  # an older service, or a workspace task
                 self._unsent_progress = progress | self._unsent_progress
-                return await self.heartbeat()
+                return await self.heartbeat(link)
             # invalid progress must not cost the lease
             if progress and isinstance(error, errors.InvalidRequest):
                 log.warning("%s: the progress report was rejected: %s", self.lease.task_id, error.detail)
-                return await self.heartbeat()
+                return await self.heartbeat(link)
             return LeaseStatus.LOST, RETRY_SECONDS
-        self._update(lease)
-        interval = self.interval_seconds
+        interval = max(
+            0.0, min(self.interval_seconds - self._seconds_since_heartbeat, self.seconds_until_timeout)
+        )
         return LeaseStatus.LIVE, min(interval, self.seconds_left / 2) if renew else interval
 
-    def _update(self, lease: models.Lease) -> None:
-        """Update the deadline from a heartbeat response.
+    async def _recover(self, link: Link, token: int, rejection: errors.TesseraError) -> bool:
+        """Try to get a live lease after the store has rejected `token`. Return True if a retry may work."""
+        renew, reclaim = partial(link.store.heartbeat, renew=True), partial(link.store.reclaim)
+        for send, applies in ((renew, self._renewing_token == token), (reclaim, self.is_patient)):
+            if applies and self.lease.fencing_token == token:
+                with suppress(*_REJECTIONS, *UNKNOWN_OPERATION, errors.InvalidRequest, errors.Forbidden):
+                    self._update(await send(self.lease.task_id, token))
+                    return self.lease.fencing_token != token or isinstance(rejection, errors.StaleLease)
+        return self.lease.fencing_token != token
 
-        If the heartbeat asked for a renewal and got a new fencing token, also switch to that token.
-        """
-        self._deadline_us = deadline_us(self._clock, lease)
+    def _update(self, lease: models.Lease) -> None:
+        """Take the deadline from a response, and its fencing token if the lease was renewed or reclaimed."""
+        if (lease.fencing_token, lease.expires_at) < (self.lease.fencing_token, self._expires_at):
+            return  # a later response has overtaken this one
+        self._deadline_us, self._expires_at = deadline_us(self._clock, lease), lease.expires_at
         if lease.fencing_token != self.lease.fencing_token:
             self._made_progress = False
             self.lease = structs.replace(
                 self.lease,
                 fencing_token=lease.fencing_token,
+                failures=lease.failures,
                 expires_at=lease.expires_at,
                 hard_expires_at=lease.hard_expires_at,
             )
             if self.when_renewed is not None:
                 self.when_renewed(self.lease)
 
-    async def _needs_renewal(self) -> bool:
+    async def _needs_renewal(self, link: Link) -> bool:
         """Return True if the lease is near its maximum duration and the handler is still active.
 
         Activity means a progress report, a checkpoint or command output during the current lease. A silent
-        handler may be hung, so its lease is left to expire and the task is retried.
+        handler may be hung, so it times out and the task is retried.
         """
-        hard_left_us = self._clock.local_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()
-        if hard_left_us > self.lease.heartbeat_seconds * SECOND_US:
+        heartbeats = EARLY_RENEWAL_HEARTBEATS if self.will_retry and self._made_progress else 1
+        if self.hard_seconds_left > heartbeats * self.lease.heartbeat_seconds:
             return False
         if (self.shows_life is not None and self.shows_life()) or self._made_progress:
             return True
         try:
             async with asyncio.timeout(min(QUERY_SECONDS, max(0.0, self.seconds_left / 2))):
-                progress = (await self._store.handover(self.lease.task_id)).progress
+                progress = (await link.store.handover(self.lease.task_id)).progress
         except (errors.TesseraError, TimeoutError):
             return False
         if (
@@ -351,15 +425,17 @@ class HeldLease:
         # and the task has neither failed nor been cancelled.
         is_live = task.state == "leased" and task.fencing_token == lease.fencing_token
         self._was_cancelled = task.state == "cancelled"
-        uncounted = not self._was_cancelled and task.failures == lease.failures
+        # An app's queue does not count a lapse as a failure.
+        signs = (self.seconds_left <= 0, (task.last_error or "").startswith(LAPSED))
+        has_lapsed = any(signs) if self.will_retry else all(signs)
+        uncounted = not (self._was_cancelled or has_lapsed) and task.failures == lease.failures
         return lease.fencing_token in tokens or (uncounted and not is_live)
 
     def why_lost(self) -> str | None:
         """Return why the lease ended, if that is known. Call `was_handed_back` first."""
         if self._was_cancelled:
             return "the task was cancelled"
-        is_overdue = self._runtime.elapsed_us() >= self._clock.local_us(self.lease.hard_expires_at)
-        if is_overdue:
+        if self.hard_seconds_left <= 0:
             return (
                 "the lease reached the queue's `lease_seconds`; long tasks must report progress to renew it"
             )
@@ -371,7 +447,7 @@ class HeldLease:
         If `results` is true, the same limit applies to submitting a result. A result that is not submitted in
         time is lost.
         """
-        self._release_seconds = seconds
+        self._release_seconds, self.is_patient = seconds, False
         if results:
             self._result_seconds = seconds
         if results or not self._is_submitting:
@@ -380,7 +456,7 @@ class HeldLease:
     async def _end_lease(self, action: Callable[[int], Awaitable[T]], *, is_result: bool = True) -> T:
         """Run a request that ends the lease.
 
-        While the store is unavailable, retry for as long as the lease may still be valid. Retrying is safe:
+        While the store is unavailable, retry at least for as long as the lease may be valid. That is safe:
         the first request to take effect invalidates the fencing token, so a repeat changes nothing.
         """
         self._is_submitting = is_result
@@ -412,7 +488,7 @@ class HeldLease:
         # An unreleased lease just expires, so no result is at risk.
         if self._checks == CHECKS_BEFORE_WARNING and self._is_submitting:
             loop.call_soon(self.link.on_submit_delayed, self.lease, self._end_seconds)
-        if loop.time() >= self._end_by:
+        if loop.time() >= self._end_by and (self.shows_life or not self.is_patient):
             self._retry_timeout.reschedule(self._end_by)
         else:
             self.link.timer.schedule(self._check_delay, WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING)
@@ -420,7 +496,7 @@ class HeldLease:
     async def request(self, action: Callable[[int], Awaitable[T]]) -> T:
         """Call `action` with the lease's fencing token, retrying while the store is unavailable.
 
-        The token changes when the worker renews a long task's lease. If `action` fails because of such a
+        The token changes when the worker renews or reclaims the lease. If `action` fails because of such a
         change, it is called again with the new token.
         """
         tried = 0
@@ -430,13 +506,12 @@ class HeldLease:
             try:
                 try:
                     return await action(token)
-                except errors.StaleLease:
-                    if self._renewing_token != token:
+                except _REJECTIONS as rejection:
+                    if not await self._recover(self.link, token, rejection):
                         raise
-                    self._update(await self._store.heartbeat(self.lease.task_id, token, renew=True))
-                    return await action(self.lease.fencing_token)
+                    continue
             except TRANSIENT_ERRORS as error:
-                if tried >= TRIES_MIN and self.seconds_left <= 0:
+                if tried >= TRIES_MIN and self.seconds_left <= 0 and not self.is_patient:
                     raise
                 pause = error.retry_after or RETRY_SECONDS
             await asyncio.sleep(pause * self._runtime.uniform(0.5, 1.0))

@@ -116,4 +116,4 @@ class Log:
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
         """Warn that the store has not accepted a result yet, and that the worker will keep trying."""
-        log.warning("could not submit task %s; retrying for up to %.0f s", lease.task_id, seconds)
+        log.warning("could not submit task %s; retrying for at least %.0f s", lease.task_id, seconds)

@@ -9,7 +9,7 @@ import asyncio
 import contextvars
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import cache, partial
 from importlib import import_module
 from typing import Any, Final, TypeVar
@@ -23,6 +23,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying, current
 from tessera.library import Tessera
 from tessera.queue.models import Empty, Lease, Leases, QueueCounts
+from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
 from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher
 from tessera.worker.context import Context
@@ -32,6 +33,7 @@ from tessera.worker.lease_clock import StoreClock
 from tessera.worker.reports import Listener, Log, Report
 from tessera.worker.shared_timer import SharedTimer
 from tessera.worker.store_access import task_ready
+from tessera.worker.watchdog import Watchdog
 
 RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_after`
 LAST_CLAIM_SECONDS: Final = 1.0  # time allowed for a non-waiting claim to finish during shutdown
@@ -53,6 +55,7 @@ class Settings(Struct, frozen=True):
     once: bool = False  # exit after one task
     drain: bool = False  # exit when the queues are empty
     claim_once: bool = False  # claim once without waiting, process the task if there is one, and exit
+    on_stuck: Callable[[str], None] | None = None  # gets the reason, in the watchdog's thread
 
 
 class WorkerRun:
@@ -102,6 +105,10 @@ class WorkerRun:
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
         results, heartbeats = ResultBatcher(async_store, self._refill), HeartbeatBatcher(async_store)
         self._link = Link(async_store, results, heartbeats, runtime, self._clock, self._timer, on_delay)
+        self.watchdog = Watchdog(
+            store, self._link, self._attempts, (settings.queues, settings.name), settings.on_stuck
+        )
+        self.problem = self.watchdog.problem
 
     async def work(self, slots: int) -> Report | None:
         """Process up to `slots` tasks at a time, until the run ends. Return the last attempt's report."""
@@ -110,14 +117,13 @@ class WorkerRun:
         if slots >= 2 * LARGE_BATCH_MIN:  # the store works on one half while the worker handles the other
             self._link.results.entries_max = min(self._link.results.entries_max, (slots + 1) // 2)
         self._spawn(self._begin())
-        try:
-            await self._until_done()
-        except asyncio.CancelledError:
-            self.stop(at_once=True)
-            await self._until_done()
-            raise
-        finally:
-            self._timer.close()
+        with self.watchdog.watching(), closing(self._timer):
+            try:
+                await self._until_done()
+            except asyncio.CancelledError:
+                self.stop(at_once=True)
+                await self._until_done()
+                raise
         if self._error is not None:
             raise self._error
         return self._last
@@ -179,7 +185,7 @@ class WorkerRun:
         Every claim carries an idempotency key, which is reused until a claim returns leases. If a response is
         lost, the next claim therefore recovers the leases.
         """
-        key = self._runtime.new_id("work:")
+        key = self._new_key()
         while not self._stopping.is_set():
             slots.changed.clear()
             if not slots.free:
@@ -193,8 +199,8 @@ class WorkerRun:
                 if self._stopping.is_set() and not error.definite:
                     await self._release_orphans(key)
             if isinstance(response, list):
-                key = self._runtime.new_id("work:")
-                self._start(response, slots)
+                self._start(response, slots, key)
+                key = self._new_key()
                 if self._is_single:
                     return
             elif response is None or self._settings.claim_once:
@@ -239,6 +245,8 @@ class WorkerRun:
         Returns the leases, or the seconds to wait before trying again. Returns None if the worker should stop
         claiming.
         """
+        if has_too_many_threads():
+            return RETRY_SECONDS
         queues = self._settings.queues
         if self._may_claim is not None:
             decision = await self._unless_stopped(self._may_claim())
@@ -290,12 +298,17 @@ class WorkerRun:
         The claim is normally sent in the same request as the results. Returns None if nothing should be
         claimed.
         """
-        if self._is_single or self._may_claim is not None or self._stopping.is_set():
+        if (
+            self._is_single
+            or self._may_claim is not None
+            or self._stopping.is_set()
+            or has_too_many_threads()
+        ):
             return None
         limit = sum(slot.pass_on() for slot in finished)
         if not limit:
             return None
-        settings, key, sent_us = self._settings, self._runtime.new_id("work:"), self._runtime.elapsed_us()
+        settings, key, sent_us = self._settings, self._new_key(), self._runtime.elapsed_us()
         fields = {
             "queues": settings.queues,
             "worker": settings.name,
@@ -304,13 +317,13 @@ class WorkerRun:
             "limit": limit,
             "idempotency_key": key,
         }
-        answered = partial(self._refilled, limit, sent_us)
+        answered = partial(self._refilled, key, limit, sent_us)
         return Refill(fields, answered, lambda: self._spawn(self._repeat_claim(key, limit, answered)))
 
-    def _refilled(self, limit: int, sent_us: int, leases: list[Lease]) -> None:
+    def _refilled(self, key: str, limit: int, sent_us: int, leases: list[Lease]) -> None:
         (slots,) = self._dispatched
         self._observe(sent_us, leases)
-        self._start(leases, slots)
+        self._start(leases, slots, key)
         slots.give_back(limit - len(leases), found_nothing=True)
 
     async def _repeat_claim(self, key: str, limit: int, answered: Callable[[list[Lease]], None]) -> None:
@@ -375,9 +388,16 @@ class WorkerRun:
         named = [response.queues.get(name, QueueCounts()) for name in self._settings.queues]
         return not any(counts.ready or counts.leased or counts.waiting for counts in named)
 
-    def _start(self, leases: list[Lease], slots: Slots) -> None:
+    def _new_key(self) -> str:
+        self.watchdog.open_claims.add(key := self._runtime.new_id("work:"))
+        return key
+
+    def _start(self, leases: list[Lease], slots: Slots, key: str) -> None:
         for lease in leases:
             self._spawn(self._process(lease, Slot(slots)))
+        asyncio.get_running_loop().call_soon(
+            self.watchdog.open_claims.discard, key
+        )  # once the attempts exist
 
     async def _process(self, lease: Lease, slot: Slot) -> None:
         """Run the handler for one leased task, report the outcome to the listener, and free `slot`.

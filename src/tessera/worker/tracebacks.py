@@ -12,7 +12,11 @@ from tessera.core.redaction import Redactor
 from tessera.core.secret_variables import in_variables
 
 _PACKAGE: Final = os.path.dirname(os.path.dirname(__file__))
-_OWN_FRAMES: Final = (os.path.join(_PACKAGE, "worker", "attempt.py"), os.path.join(_PACKAGE, "durable", ""))
+_OWN_FRAMES: Final = (
+    os.path.join(_PACKAGE, "worker", "attempt.py"),
+    os.path.join(_PACKAGE, "worker", "guarded_tasks.py"),
+    os.path.join(_PACKAGE, "durable", ""),
+)
 _OMISSION: Final = b"\n[...]\n"
 _REDACTED_BYTES_MAX: Final = 4 * TRANSCRIPT_ENTRY_BYTES_MAX  # redaction blocks the event loop
 

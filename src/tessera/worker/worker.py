@@ -233,6 +233,7 @@ class Worker:
         """
         current, loop = self._current_run, self._loop
         if current is not None and loop is not None:
+            current.watchdog.stop_within(0 if at_once else self._settings.grace_seconds)
             loop.call_soon_threadsafe(current.stop, at_once)
 
     def finish(self) -> bool:

@@ -78,6 +78,6 @@ class TerminalReporter:
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
         """Print that a result could not be submitted and that the worker is retrying."""
         warn(
-            f"could not submit task {lease.task_id} (the store is not responding); retrying for up to"
+            f"could not submit task {lease.task_id} (the store is not responding); retrying for at least"
             f" {seconds:.0f} s, even after SIGTERM or Ctrl-C. A second signal discards the result"
         )

@@ -7,12 +7,12 @@ so its task must not be suspended yet. Unknown awaits count as external, which a
 from __future__ import annotations
 
 import asyncio
-import gc
 import re
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container
 from enum import Enum, auto
-from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 from typing import Any, Final
+
+from tessera.worker.activity import frames_of
 
 _PRIMITIVES: Final = ("asyncio.locks", "asyncio.queues")
 # Code that awaits plain futures only to coordinate asyncio tasks.
@@ -21,11 +21,6 @@ _COORDINATION: Final = re.compile(
 )
 # Code that waits for I/O through a synchronization primitive, or within one of those packages.
 _IO: Final = re.compile(r"anyio\..*:.*(Socket|thread|wait_(read|writ)able)|psycopg|httpcore")
-_ATTRIBUTES: Final[dict[type, tuple[str, str]]] = {
-    CoroutineType: ("cr_frame", "cr_await"),
-    GeneratorType: ("gi_frame", "gi_yieldfrom"),
-    AsyncGeneratorType: ("ag_frame", "ag_await"),
-}
 
 
 class Awaited(Enum):
@@ -64,16 +59,3 @@ def passes_errors_on(task: asyncio.Task[Any]) -> bool:
     future, frames = getattr(task, "_fut_waiter", None), list(frames_of(task.get_coro()))
     is_in_group = bool(frames) and frames[-1].f_code.co_name in ("__aexit__", "_aexit", "wait_for")
     return isinstance(future, asyncio.Task) or hasattr(future, "_children") or is_in_group
-
-
-def frames_of(awaitable: object) -> Iterator[FrameType]:
-    """Yield the frames of a chain of awaits, outermost first."""
-    while awaitable is not None:
-        if (names := _ATTRIBUTES.get(type(awaitable))) is None:  # a wrapper, as in `async for`
-            awaitable = next(
-                (each for each in gc.get_referents(awaitable) if type(each) in _ATTRIBUTES), None
-            )
-            continue
-        frame, awaitable = (getattr(awaitable, name) for name in names)
-        if frame is not None:
-            yield frame

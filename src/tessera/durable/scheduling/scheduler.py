@@ -24,6 +24,7 @@ from tessera.durable.scheduling.turns import Turns
 from tessera.durable.unwinding import is_cancelling
 from tessera.durable.waits.kinds import Wait
 from tessera.durable.waits.pending import PendingWaits
+from tessera.worker.outcomes import Stopped
 
 LINGER_SECONDS: Final = 2.0  # a shorter `asyncio.sleep` is not worth a suspension
 # A running step may be waiting for a clean-up that was postponed, such as the release of a lock.
@@ -252,7 +253,9 @@ class Scheduler:
         if execution.interruption is not None:  # the running steps are paid for
             self._live.inbox.clear()
             self._live.advance_unrecorded()
-            return not execution.running
+            if execution.is_finishing_steps:  # those in threads wake nothing
+                turns.wake_in(RECHECK_SECONDS)
+            return not (execution.running or execution.is_finishing_steps)
         if not execution.is_open:
             if turns.blocked and not has_returned:
                 turns.request("open", self._open_history)
@@ -272,6 +275,9 @@ class Scheduler:
         is_busy = self._live.advance(may_poll=may_poll)
         if not (is_busy or execution.running or self._is_active(has_returned)):
             return has_returned or bool(turns.blocked)
+        is_between_steps = not (is_busy or execution.running or has_returned)
+        if execution.worker.stopping and is_between_steps and not self._has_active_branch(False):
+            raise Stopped
         if may_poll and (execution.running or not is_busy):
             self._live.poll()
         return False

@@ -13,9 +13,10 @@ from tessera.durable.execution import Execution
 from tessera.durable.history.branches import Branch, prefixes
 from tessera.durable.history.log import Record
 from tessera.durable.history.replay import Excuse
-from tessera.durable.scheduling.awaits import Awaited, awaited_by, frames_of, passes_errors_on
+from tessera.durable.scheduling.awaits import Awaited, awaited_by, passes_errors_on
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.durable.unwinding import is_cancelling, is_guarded
+from tessera.worker.activity import frames_of
 from tessera.worker.reports import log
 
 # How long a branch may hold up the others with I/O outside a step. It may be a reader that never finishes.

@@ -1,0 +1,94 @@
+"""Track where handlers and steps are running, so that a warning or a timeout can name the line."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from itertools import takewhile
+from traceback import walk_stack
+from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
+from typing import Any, Final
+
+CLEANUP_SECONDS: Final = 5.0  # for code to end after a timeout or a shutdown, before it is abandoned
+ABANDONED_THREADS_MAX: Final = 256
+_ATTRIBUTES: Final[dict[type, tuple[str, str]]] = {
+    CoroutineType: ("cr_frame", "cr_await"),
+    GeneratorType: ("gi_frame", "gi_yieldfrom"),
+    AsyncGeneratorType: ("ag_frame", "ag_await"),
+}
+_NOT_USER_CODE: Final = {"tessera", *sys.stdlib_module_names}
+_abandoned: set[threading.Thread] = set()
+
+
+@dataclass(eq=False, slots=True)
+class Activity:
+    """A running handler, or a running step of one.
+
+    Attributes:
+        name: Its name in messages.
+        runner: The thread or asyncio task that runs it.
+        timeout: A step's time limit in seconds.
+        handler: For a step, the activity of its handler.
+        steps: For a handler, its running steps in the order in which they started.
+        time_out: For a handler, fails the attempt with the given error.
+        delayed_seconds: The time for which other code has blocked a step's event loop.
+    """
+
+    name: str = "the task"
+    runner: threading.Thread | asyncio.Task[Any] | None = None
+    timeout: float | None = None
+    handler: Activity | None = None
+    steps: list[Activity] = field(default_factory=list)
+    time_out: Callable[[str], object] = str
+    delayed_seconds: float = 0.0
+
+    def position(self, thread: threading.Thread | None = None) -> str:
+        """Describe the line of user code that the runner, or else the given thread, has reached."""
+        runner = thread or self.runner
+        if isinstance(runner, threading.Thread) and (top := sys._current_frames().get(runner.ident or 0)):
+            stack = (frame for frame, _ in walk_stack(top))
+            frames = [*takewhile(lambda frame: not frame.f_code.co_qualname.startswith("Guarded."), stack)]
+        else:
+            frames = [*frames_of(runner.get_coro())][::-1] if isinstance(runner, asyncio.Task) else []
+        lines = [
+            f"{frame.f_code.co_filename}:{frame.f_lineno}"
+            for frame in frames
+            if frame.f_globals.get("__name__", "").partition(".")[0] not in _NOT_USER_CODE
+        ]
+        # If the application is an installed package too, its frame is the outermost.
+        own = [line for line in lines if f"-packages{os.sep}" not in line] or lines[-1:]
+        return f"{self.name} is at {own[0] if own else 'an unknown line'}"
+
+    def abandon_threads(self) -> None:
+        """Count the threads that keep running although nothing waits for them any more."""
+        runners = (each.runner for each in (self, *self.steps))
+        _abandoned.update(each for each in runners if isinstance(each, threading.Thread))
+
+
+current: ContextVar[Activity | None] = ContextVar("tessera_activity", default=None)
+
+
+def has_too_many_threads() -> bool:
+    """Return True if so many abandoned threads are still running that no task should be claimed."""
+    if _abandoned:
+        _abandoned.difference_update([each for each in _abandoned.copy() if not each.is_alive()])
+    return len(_abandoned) >= ABANDONED_THREADS_MAX
+
+
+def frames_of(awaitable: object) -> Iterator[FrameType]:
+    """Yield the frames of a chain of awaits, outermost first."""
+    while awaitable is not None:
+        if (names := _ATTRIBUTES.get(type(awaitable))) is None:  # a wrapper, as in `async for`
+            awaitable = next(
+                (each for each in gc.get_referents(awaitable) if type(each) in _ATTRIBUTES), None
+            )
+            continue
+        frame, awaitable = (getattr(awaitable, name) for name in names)
+        if frame is not None:
+            yield frame

@@ -1,0 +1,99 @@
+"""Keep the asyncio tasks of one handler from harming the rest of the event loop.
+
+`SystemExit` in any task stops the loop, and a task that ignores cancellation keeps it from closing. The loop
+may belong to the application, so a task factory wraps the coroutines that handlers start, and no others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from traceback import walk_tb
+from typing import Any
+
+from tessera.worker.activity import Activity, current
+from tessera.worker.outcomes import Failed
+
+
+def as_failure(error: SystemExit) -> Failed:
+    """Convert a handler's `sys.exit` to a failure. Raise it again if a signal handler made the call."""
+    handlers = [getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()]
+    if any(frame.f_code in handlers for frame, _ in walk_tb(error.__traceback__)):
+        raise error
+    failure = Failed(f"SystemExit: {error}")
+    failure.__cause__ = error
+    return failure
+
+
+class Guarded(Coroutine[Any, Any, Any]):
+    """A coroutine that belongs to an activity. It has the attributes of the coroutine that it wraps."""
+
+    __slots__ = ("_inner", "activity", "is_abandoned")
+
+    def __init__(self, inner: Any, activity: Activity) -> None:
+        self._inner, self.activity, self.is_abandoned = inner, activity, False
+
+    def send(self, value: Any) -> Any:
+        """Resume the coroutine."""
+        return self._resume(self._inner.send, value)
+
+    def throw(self, *error: Any) -> Any:
+        """Raise an exception in the coroutine."""
+        return self._resume(self._inner.throw, *error)
+
+    def close(self) -> None:
+        """Close the coroutine."""
+        self._inner.close()
+
+    def _resume(self, method: Callable[..., Any], *arguments: Any) -> Any:
+        if self.is_abandoned:
+            with suppress(Exception):
+                self._inner.close()
+            raise asyncio.CancelledError
+        try:
+            return method(*arguments)
+        except SystemExit as error:
+            raise as_failure(error) from error
+
+    def __await__(self) -> Any:
+        return self._inner.__await__()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
+
+
+class _Factory:
+    def __init__(self, previous: Any) -> None:
+        self.previous, self.workers = previous, 0
+
+    def __call__(self, loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> Any:
+        if (activity := current.get()) is not None and asyncio.iscoroutine(work):
+            work = Guarded(work, activity)
+        create = self.previous
+        return asyncio.Task(work, loop=loop, **options) if create is None else create(loop, work, **options)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.previous, name)  # AnyIO recognizes the eager task factory by its code
+
+
+@contextmanager
+def guarding(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
+    """Context manager during which the tasks that handlers create on `loop` are guarded."""
+    factory = found if isinstance(found := loop.get_task_factory(), _Factory) else _Factory(found)
+    factory.workers += 1
+    loop.set_task_factory(factory)
+    try:
+        yield
+    finally:
+        factory.workers -= 1
+        if not factory.workers and loop.get_task_factory() is factory:
+            loop.set_task_factory(factory.previous)
+
+
+def close_cancelled(handler: Activity) -> None:
+    """End the tasks of a handler that were cancelled but are still running."""
+    for task in [each for each in asyncio.all_tasks() if each.cancelling()]:
+        if isinstance(work := task.get_coro(), Guarded) and handler in (work.activity, work.activity.handler):
+            work.is_abandoned = task.cancel()

@@ -1,0 +1,169 @@
+"""A thread that keeps a worker's leases alive while user code blocks the worker's event loop.
+
+Why: docs/decisions/clients-and-workers.md#a-watchdog-stands-in-for-a-blocked-loop
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from math import inf
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.core.errors import TesseraError
+from tessera.core.limits import SECOND_US
+from tessera.library import Tessera
+from tessera.triage.causes import truncate_error
+from tessera.worker import activity
+from tessera.worker.attempt import SHUTDOWN_SECONDS, TIMED_OUT, Attempt
+from tessera.worker.batches import HeartbeatBatcher
+from tessera.worker.guarded_tasks import Guarded, guarding
+from tessera.worker.held_lease import QUERY_SECONDS, HeldLease, LeaseStatus, Link
+from tessera.worker.reports import log
+from tessera.worker.store_access import async_view
+
+TICK_SECONDS: Final = 0.2  # a loop that takes longer to run a callback counts as blocked
+WARN_SECONDS: Final = 2.0
+CLAIMS_SECONDS: Final = 1.0  # between searches for leases that the blocked loop has not received
+_ADVICE: Final = "Use an async client, `asyncio.to_thread`, or `def` instead of `async def`"
+_THREADS: Final = "too many threads are still running after their timeouts, so no more tasks are claimed"
+
+
+class Watchdog:
+    """Watches the running event loop, and sends the heartbeats while that loop is blocked.
+
+    Attributes:
+        open_claims: The idempotency keys of the claims whose leases have no attempts yet.
+    """
+
+    def __init__(
+        self,
+        store: Tessera,
+        link: Link,
+        attempts: set[Attempt],
+        claimant: tuple[list[str], str],
+        on_stuck: Callable[[str], object] | None,
+    ) -> None:
+        """Watch `attempts`. `claimant` has the worker's queues and name."""
+        self.open_claims: set[str] = set()
+        self._store, self._link, self._attempts, self._claimant = store, link, attempts, claimant
+        self._loop, self._thread = asyncio.get_running_loop(), threading.current_thread()
+        self._responded, self._closed = threading.Event(), threading.Event()
+        self._on_stuck, self._stop_at, self._problem = on_stuck or str, inf, ""
+
+    def problem(self) -> str | None:
+        """Return why the worker cannot process tasks, or None. Safe in any thread."""
+        return self._problem or (_THREADS if activity.has_too_many_threads() else None)
+
+    def stop_within(self, seconds: float) -> None:
+        """Give up the tasks if the loop is blocked after `seconds`. Safe in any thread or signal handler."""
+        self._stop_at = min(self._stop_at, self._now() + seconds)
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Context manager during which the loop is watched, and handlers' asyncio tasks are guarded."""
+        if not self._link.runtime.scripted:  # on a fake clock, blocking takes no time
+            threading.Thread(target=self._watch, name="tessera-watchdog", daemon=True).start()
+        try:
+            with guarding(self._loop):
+                yield
+        finally:
+            self._closed.set()
+
+    def _now(self) -> float:
+        return self._link.runtime.elapsed_us() / SECOND_US
+
+    def _watch(self) -> None:
+        with suppress(RuntimeError):  # the loop is closed, or the interpreter is exiting
+            while not self._closed.is_set():
+                self._responded.clear()
+                self._loop.call_soon_threadsafe(self._responded.set)
+                self._closed.wait(TICK_SECONDS)
+                if self._is_blocked():
+                    asyncio.run(self._stand_in())
+                self._report(_THREADS if activity.has_too_many_threads() and not self._attempts else "")
+
+    def _is_blocked(self) -> bool:
+        return self._loop.is_running() and not (self._responded.is_set() or self._closed.is_set())
+
+    def _report(self, problem: str) -> None:
+        previous, self._problem = self._problem, problem
+        if problem and not previous:
+            log.error("the worker is stuck: %s", problem)
+            self._on_stuck(problem)
+
+    async def _stand_in(self) -> None:
+        """Keep the leases alive until the loop responds, over connections that do not depend on it."""
+        async with async_view(self._store)[0] as store:
+            link = replace(self._link, store=store, heartbeats=HeartbeatBatcher(store))
+            unreceived: dict[str, HeldLease] = {}
+            search = asyncio.create_task(self._find_unreceived(link, unreceived))
+            blocked: dict[activity.Activity | None, float] = {}  # for how long each has blocked the loop
+            now = self._now() - TICK_SECONDS
+            while self._is_blocked():
+                attempts, (culprit, code) = self._attempts.copy(), self._culprit()
+                passed, now, before = self._now() - now, self._now(), blocked.get(code, 0.0)
+                seconds = blocked[code] = before + passed
+                where = (code or activity.Activity("code outside any task")).position(self._thread)
+                task = f"{culprit.lease.task_id} ({culprit.lease.kind}): " if culprit else ""
+                what = f"{where}, and has blocked the event loop for {seconds:.0f} s"
+                if before < WARN_SECONDS <= seconds and attempts:
+                    log.warning("%s%s, which delays all other tasks. %s", task, what, _ADVICE)
+                for step in (step for each in attempts for step in each.context.activity.steps.copy()):
+                    step.delayed_seconds += 0 if step is code else passed
+                leases = [*(unreceived | {each.held.lease.task_id: each.held for each in attempts}).values()]
+                statuses = await asyncio.gather(
+                    *(each.stand_in(link, is_excused=each is not culprit) for each in leases)
+                )
+                limits = {
+                    TIMED_OUT: culprit in leases and statuses[leases.index(culprit)] is LeaseStatus.TIMED_OUT,
+                    "timed out": seconds > ((code and code.timeout) or inf) + activity.CLEANUP_SECONDS,
+                    "the grace period has ended": now > self._stop_at and seconds > WARN_SECONDS,
+                }
+                if (limit := next(filter(limits.get, limits), None)) and self._is_blocked():
+                    await self._give_up(link, leases, culprit, f"{limit}: {what}. {_ADVICE}")
+                    self._report(f"{task}{limit}: {what}")
+                    self._responded.wait()
+                await asyncio.sleep(TICK_SECONDS / 2)
+            search.cancel()
+
+    def _culprit(self) -> tuple[HeldLease | None, activity.Activity | None]:
+        """Return the lease, and the handler or step, whose code is running on the loop."""
+        if not (task := asyncio.current_task(self._loop)) or not isinstance(work := task.get_coro(), Guarded):
+            return None, None
+        handler = work.activity.handler or work.activity
+        return (
+            next((each.held for each in self._attempts.copy() if each.context.activity is handler), None),
+            next((step for step in handler.steps[::-1] if step.runner is task), work.activity),
+        )
+
+    async def _find_unreceived(self, link: Link, found: dict[str, HeldLease]) -> None:
+        """Collect the leases in responses that the loop has not read, and end the claims that still wait."""
+        while True:
+            for key in () if link.clock.is_unknown else self.open_claims.copy():
+                with suppress(TesseraError, TimeoutError):
+                    async with asyncio.timeout(QUERY_SECONDS):  # without kinds, nothing new is leased
+                        leases = await link.store.claim_batch(*self._claimant, 1, [], idempotency_key=key)
+                    found |= {each.task_id: HeldLease(link, each) for each in leases} | found
+            await asyncio.sleep(CLAIMS_SECONDS)
+
+    async def _give_up(
+        self, link: Link, leases: list[HeldLease], culprit: HeldLease | None, why: str
+    ) -> None:
+        """Fail the task that blocks the loop, and release the others."""
+        for attempt in self._attempts.copy():
+            attempt.disown(why if attempt.held is culprit else "released, because the event loop was blocked")
+        requests = (
+            link.store.submit(
+                *ids, None, "{}:{}".format(*ids), False, truncate_error(why), retry=held.has_retries
+            )
+            if held is culprit
+            else link.store.release(*ids)
+            for held in leases
+            for ids in [(held.lease.task_id, held.lease.fencing_token)]
+        )
+        await asyncio.wait([asyncio.gather(*requests, return_exceptions=True)], timeout=SHUTDOWN_SECONDS)
