@@ -64,6 +64,27 @@ services:
     <<: *node
     pull_policy: never
 
+  # Runs the app in $APP_DIR/pipeline.py. Start it with `--profile worker`.
+  # If the app has dependencies, build your own image from this one.
+  worker:
+    <<: *node
+    profiles: [worker]
+    pull_policy: never
+    command: [tessera, work, "pipeline:app", --processes, "2", --grace, "60"]
+    working_dir: /app
+    volumes: ["${APP_DIR:-./app}:/app:ro"]
+    environment:
+      TESSERA_STORE: postgresql://tessera@postgres/tessera
+      PGPASSWORD: ${POSTGRES_PASSWORD:?set it, and keep it}
+      TESSERA_LOG: json
+      TESSERA_METRICS_PORT: "9465"
+    healthcheck:
+      test: [CMD, python, -c, "import urllib.request as r; r.urlopen('http://127.0.0.1:9465/healthz', timeout=2)"]
+      interval: 10s
+      timeout: 5s
+      start_period: 30s
+    stop_grace_period: 90s
+
   proxy:
     image: caddy:2
     environment:

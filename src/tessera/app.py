@@ -20,7 +20,7 @@ from tessera.access.grants import OWNER, Caller
 from tessera.access.key_lookup import digest
 from tessera.access.keys import caller_for
 from tessera.core import key_files, trace_context
-from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized
+from tessera.core.errors import InvalidRequest, ScopeDenied, Unauthorized, Unavailable
 from tessera.core.install_hints import HOW_TO_GET_POSTGRES
 from tessera.core.limits import SECOND_US
 from tessera.core.progress import ProgressCallback, ignore_progress
@@ -460,10 +460,15 @@ def _guarded(operation: str) -> Verb:
 
 
 def _transport(url: str, runtime: Runtime) -> LocalTransport:
-    if is_database(url):
-        return _postgres_transport(url, runtime)
-    if is_d1(url):
-        return _d1_transport(url, runtime)
+    connect = _postgres_transport if is_database(url) else _d1_transport if is_d1(url) else _sqlite_transport
+    try:
+        return connect(url, runtime)
+    except Unavailable as error:  # engines have subclasses for a store that is unreachable or busy
+        error.permanent |= error.definite and type(error) is Unavailable
+        raise
+
+
+def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
     from tessera.storage.sqlite.thread_engine import DirectEngine
 
     path = path_of(url)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import select
 import shutil
@@ -123,6 +124,8 @@ def _isolated_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> No
     for name in [name for name in os.environ if name.startswith("TESSERA_")]:
         monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
+    # `tessera work` would take pytest's log handlers for the app's.
+    monkeypatch.setattr(logging.getLogger("tessera.worker"), "hasHandlers", lambda: False)
 
 
 @pytest.fixture

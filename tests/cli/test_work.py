@@ -30,7 +30,7 @@ def test_brief_is_stdin_and_stdout_is_the_output(cli, store, enqueue) -> None:
     [result] = store.results(task_id)
     assert (result.ok, result.output, result.worker) == (True, {"n": 1}, "w1")
     assert result.idempotency_key == f"{task_id}:1"
-    assert stderr.startswith(f"done: {task_id} (k, attempt 1, ")
+    assert f"tessera.worker: done: {task_id} (k, attempt 1, " in stderr
     assert len(stderr.splitlines()) == 1
 
 
@@ -127,7 +127,7 @@ def test_invalid_utf8_is_submitted_with_a_warning(cli, store, enqueue) -> None:
 
     assert store.results(task_id)[0].output == "gr\ufffdn"
     assert (
-        stderr
+        stderr.partition("tessera.worker: ")[2]
         == f"{task_id}: stdout is not UTF-8 at byte 2, in line 1: invalid bytes were replaced with \ufffd\n"
     )
 
@@ -195,7 +195,7 @@ def test_command_can_end_its_own_lease(cli, store, enqueue, subcommand, state) -
 
     stderr = cli(*WORK, "--once", "--", "sh", "-c", f"{TESSERA} {subcommand} > /dev/null").stderr
 
-    assert stderr.startswith(f"handed back by the command: {task_id} ")
+    assert f"handed back by the command: {task_id} " in stderr
     assert store.task(task_id).state == state
     assert [result.idempotency_key for result in store.results(task_id)] in ([], [f"{task_id}:1"])
 
@@ -314,7 +314,7 @@ def test_lost_lease_kills_a_command_that_ignores_sigterm(cli, store, enqueue, pi
     stderr = cli(*WORK, "--drain", "--", "sh", "-c", ignore_sigterm).stderr
 
     pipe.wait_for_end()
-    assert stderr.startswith(f"lost: {task_id} ")
+    assert f"tessera.worker: lost: {task_id} " in stderr
     assert store.results(task_id) == []
 
 
@@ -424,5 +424,5 @@ def test_help_is_a_short_reference(cli) -> None:
     """The help stays short, and still lists the environment variables that the guide refers to."""
     text = cli("work", "--help").stdout
 
-    assert len(text.splitlines()) <= 66
+    assert len(text.splitlines()) <= 68
     assert all(name in text for name in ("TESSERA_TASK_ID", "TESSERA_FENCING_TOKEN", "TESSERA_LEASE_FILE"))

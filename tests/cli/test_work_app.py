@@ -70,7 +70,7 @@ def test_a_script_and_a_worker_agree(tmp_path: Path) -> None:
         lines = work("pipeline:app", "--drain", "--queue", "docs").splitlines()
 
         assert (
-            lines[0]
+            lines[0].partition("Z info tessera.worker: ")[2]
             == f"worker started on {tmp_path}/own.db (queues: docs; tasks: count, fail; parallel: 16)"
         )
         assert (len(lines), store.result(counting)) == (2, {"words": 2})
@@ -99,6 +99,7 @@ def test_a_file_in_a_package_and_another_store(tmp_path: Path) -> None:
         (["broken:app"], "import tessera; app = tessera.App()", "has no task"),
         (["broken:app"], "import nowhere", 'broken.py", line 1, in <module>'),
         (["broken:app"], "from pipeline import *; count.handle('t').result()", "Move that code under"),
+        (["broken:app"], "raise SystemExit(3)", "could not import broken"),
         (["pipeline:app", "--text"], "", "--text does not apply to a Python app"),
         (["q", "--worker", "w", "--queue", "q", "true"], "", "--queue applies only to MODULE:APP"),
         (["a:b", "--", "true"], "", "Missing option '--worker'"),

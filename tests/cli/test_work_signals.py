@@ -37,7 +37,7 @@ def test_signal_releases_running_tasks(cli, store, enqueue, pipe, number) -> Non
     pipe.wait_for_end()
     task = store.task(task_id)
     assert (task.state, task.failures, task.attempts) == ("ready", 0, 1)
-    assert stderr.startswith(f"released: {task_id} ")
+    assert f"tessera.worker: released: {task_id} " in stderr
 
 
 def test_killing_the_worker_kills_its_commands(cli, enqueue, pipe, tmp_path) -> None:
@@ -71,7 +71,7 @@ def test_a_signal_wakes_an_idle_worker(cli, enqueue) -> None:
     """An idle worker exits immediately on SIGTERM."""
     enqueue()
     with cli.process("work", "q", "--worker", "w1", "--poll", "600", "--", "true") as worker:
-        assert worker.stderr.readline().startswith("done: ")
+        assert "tessera.worker: done: " in worker.stderr.readline()
         worker.terminate()
         wait_for_exit(worker)
 
@@ -87,7 +87,7 @@ def test_second_signal_kills_running_commands(cli, store, enqueue, pipe) -> None
         stderr = wait_for_exit(worker)
 
     pipe.wait_for_end()
-    assert stderr.startswith(f"released: {task_id} ")
+    assert f"tessera.worker: released: {task_id} " in stderr
     assert store.task(task_id).failures == 0
 
 
@@ -117,8 +117,8 @@ def test_a_lost_lease_ends_the_command(cli, store, enqueue, pipe) -> None:
         stderr = wait_for_exit(worker).splitlines()
 
     pipe.wait_for_end()
-    assert stderr[0].startswith(f"lost: {lost} ")
-    assert stderr[1].startswith(f"done: {following} ")
+    assert f"tessera.worker: lost: {lost} " in stderr[0]
+    assert f"tessera.worker: done: {following} " in stderr[1]
     assert (store.results(lost), store.task(following).state) == ([], "done")
 
 
@@ -137,7 +137,7 @@ def test_heartbeats_keep_the_lease_of_a_long_command(cli, store, enqueue, tmp_pa
         go.write_text("1")
         stderr = wait_for_exit(worker)
 
-    assert stderr.startswith(f"done: {task_id} ")
+    assert f"tessera.worker: done: {task_id} " in stderr
 
 
 def test_a_command_may_finish_after_handing_back(cli, store, enqueue, pipe) -> None:
@@ -150,7 +150,7 @@ def test_a_command_may_finish_after_handing_back(cli, store, enqueue, pipe) -> N
         assert pipe.line() == "end"
         stderr = wait_for_exit(worker)
 
-    assert stderr.startswith(f"handed back by the command: {task_id} ")
+    assert f"handed back by the command: {task_id} " in stderr
     assert store.task(task_id).parks == 1
 
 
@@ -169,6 +169,6 @@ def test_lost_result_is_reported_and_sets_the_exit_code(cli, store, enqueue, url
             _, later_stderr = worker.communicate(timeout=EXIT_TIMEOUT_SECONDS)
         service.process.send_signal(signal.SIGCONT)
 
-    assert stderr.startswith(f"could not submit task {task_id} (the store is not responding); retrying")
+    assert f"could not submit task {task_id} (the store is not responding); retrying" in stderr
     assert "the store did not respond before the worker stopped" in later_stderr
     assert worker.returncode == 1

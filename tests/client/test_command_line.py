@@ -105,7 +105,7 @@ def test_work_command_runs_against_a_service(run, service, key, tmp_path: Path) 
     )
 
     assert worked.returncode == 0, worked.stderr
-    assert worked.stderr.startswith(f"handed back by the command: {task_id} ")
+    assert f"handed back by the command: {task_id} " in worked.stderr
     assert json.loads(run("tasks", "show", task_id, "--json").stdout)["park_reason"] == "why"
 
 

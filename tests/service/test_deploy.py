@@ -15,7 +15,9 @@ from tempfile import TemporaryDirectory
 import pytest
 import yaml
 
+from tessera.cli.workers.work import work
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, STOP_SECONDS_MAX
+from tessera.worker.shutdown import KILL_SECONDS
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 
@@ -43,6 +45,7 @@ def test_only_one_compose_service_builds_the_image() -> None:
     assert [("build" in service, service.get("pull_policy")) for service in ours] == [
         (True, None),
         (False, "never"),
+        (False, "never"),
     ]
 
 
@@ -65,6 +68,17 @@ def test_the_systemd_unit_restarts_the_service(tmp_path: Path) -> None:
     assert service["Restart"] == "on-failure"
     assert int(service["RestartSec"]) * 5 > 10  # systemd gives up after five starts in ten seconds
     assert int(service["TimeoutStopSec"]) > STOP_SECONDS_MAX + DATABASE_WAIT_SECONDS_MAX
+
+
+def test_workers_get_time_to_stop() -> None:
+    unit = ConfigParser(interpolation=None, strict=False, delimiters="=")
+    unit.read(DEPLOY / "systemd" / "tessera-worker.service")
+    container = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]["worker"]
+    for command, seconds in (
+        (unit["Service"]["ExecStart"].split(), unit["Service"]["TimeoutStopSec"]),
+        (container["command"], container["stop_grace_period"].removesuffix("s")),
+    ):
+        assert int(seconds) > work.make_context("work", command[2:]).params["grace"] + KILL_SECONDS
 
 
 @pytest.fixture

@@ -20,13 +20,13 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS
+from tessera.core.supervised_process import Part
 from tessera.service import lifecycle
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import other_clones
 from tessera.swarm.supervisor import leftovers, parts, web_ui_key
-from tessera.swarm.supervisor.processes import Part
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.testing import World
 from tests.service.pages.ui_client import Page

@@ -1731,6 +1731,7 @@ class AsyncVerbs:
         wake_in: float | None = None,
         wake_on_all: bool = False,
         needs_cleanup: bool = False,
+        traceparent: str | None = None,
     ) -> models.Waits:
         """Change what a leased task waits for, and report which waits are over. This is safe to repeat.
 
@@ -1749,6 +1750,7 @@ class AsyncVerbs:
             wake_in: The longest suspension in seconds, up to 30 days.
             wake_on_all: Wait for all of `groups` instead of the first.
             needs_cleanup: Enqueue a clean-up task if the task is cancelled during this suspension.
+            traceparent: The W3C trace context for new children. Default: the current one, or else the task's.
 
         Returns:
             The store's time, the state of each of `groups`, and the answers to the questions.
@@ -1772,6 +1774,7 @@ class AsyncVerbs:
             wake_in=wake_in,
             wake_on_all=wake_on_all,
             needs_cleanup=needs_cleanup,
+            traceparent=traceparent,
         )
 
     async def group_results(

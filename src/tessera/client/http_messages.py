@@ -232,12 +232,15 @@ def connect_error(url: str, name: str, cause: Exception) -> Unavailable:
     if "mismatch, certificate is not valid for" in str(cause):
         advice = "use a host name that the certificate lists"
         return Unavailable(
-            f"the service's certificate is for another name than {url}; {advice}", definite=True
+            f"the service's certificate is for another name than {url}; {advice}",
+            definite=True,
+            permanent=True,
         )
     if "CERTIFICATE_VERIFY_FAILED" in str(cause):
         return Unavailable(
             "the service's certificate is not trusted; set SSL_CERT_FILE to a CA certificate that signed it",
             definite=True,
+            permanent=True,
         )
     advice = "check the proxy settings" if name == "ProxyError" else "check that `tessera serve` is running"
     return Unavailable(f"{_UNREACHABLE} at {url} ({name}); {advice}", definite=True)
@@ -245,7 +248,7 @@ def connect_error(url: str, name: str, cause: Exception) -> Unavailable:
 
 def closed_error() -> Unavailable:
     """Return the error for a request that was not sent because the client is closed."""
-    return Unavailable("the client is closed", definite=True)
+    return Unavailable("the client is closed", definite=True, permanent=True)
 
 
 def no_response_error(name: str) -> Unavailable:

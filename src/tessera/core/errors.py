@@ -207,7 +207,13 @@ class Unavailable(TesseraError):
     code, status, title = "unavailable", 503, "Unavailable"
 
     def __init__(
-        self, detail: str | None = None, *, definite: bool = False, inside: str | None = None, **extra: object
+        self,
+        detail: str | None = None,
+        *,
+        definite: bool = False,
+        inside: str | None = None,
+        permanent: bool = False,
+        **extra: object,
     ) -> None:
         """Create the error.
 
@@ -216,11 +222,13 @@ class Unavailable(TesseraError):
             definite: True if the request is known to have changed nothing.
             inside: Information for the store's operator only, such as the database address. It is included in
                 `str(error)`, and so in CLI output and logs, but never in an HTTP response.
+            permanent: True if waiting will not help, as with a wrong password or a closed store.
             **extra: Additional fields for the HTTP error response.
         """
         super().__init__(detail, **extra)
         self.definite = definite
         self.inside = inside
+        self.permanent = permanent
 
     def __str__(self) -> str:
         return self.detail if self.inside is None else f"{self.detail}: {self.inside}"

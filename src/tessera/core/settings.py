@@ -38,11 +38,12 @@ class Settings(Struct, frozen=True):
         claims_per_minute: A rate limit on claims, per API key.
         max_pending_claims: How many claim requests can be waiting at a time. Further ones get status 429.
         claim_deadline_seconds: How long a claim is queued under load before it gets status 429.
-        metrics_port: A port on 127.0.0.1 that serves `/metrics` without an API key.
+        metrics_port: A port on 127.0.0.1 that serves `/metrics` without an API key. Workers read it too, and
+            also serve `/healthz`.
         traces: Whether to emit an OpenTelemetry span for every operation. Needs the extra `otel`.
         mcp_tools: The tools at `/mcp`: `core` for working on tasks, or `all` to also enqueue and inspect.
         mcp_hosts: The host names that `/mcp` accepts, besides the service's own address.
-        log: The format of the log.
+        log: The format of the log. Workers read it too.
         log_requests: The requests to log. `errors` logs only responses with a 5xx status.
         alerts: The path of a file of alert rules.
     """
@@ -106,6 +107,11 @@ def from_environ(environ: Mapping[str, str], **overrides: Any) -> Settings:
     if is_d1(settings.store) and not is_set:
         return msgspec.structs.replace(settings, reap_seconds=_REAP_SECONDS_D1)
     return settings
+
+
+def for_worker(environ: Mapping[str, str]) -> Settings:
+    """Read only the settings that also apply to workers: `log` and `metrics_port`."""
+    return from_environ({name: environ.get(name, "") for name in ("TESSERA_LOG", "TESSERA_METRICS_PORT")})
 
 
 def log_from_environ(environ: Mapping[str, str]) -> LogSettings:

@@ -8,6 +8,7 @@ import logging
 import os
 import shlex
 import sys
+import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -33,7 +34,8 @@ from tessera.durable.store_setup import StoreSetup
 from tessera.durable.task import Task
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
-from tessera.worker import Worker
+from tessera.worker import Worker, monitoring, outages, slots
+from tessera.worker.shutdown import APP_GRACE_SECONDS, EXIT_SECONDS, Shutdown
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -110,6 +112,7 @@ class App:
         self._limits: dict[str, Limit] = {}
         self._background: list[BackgroundWorker] = []
         self._signatures: dict[Declaration, Signature] = {}
+        self._serving: dict[int, slots.Settings] = {}  # the workers of `serve`, by thread
         self._has_warned = False
         self._notices = Notices(self)
 
@@ -286,13 +289,19 @@ class App:
                 self._signature(task).publish(is_worker=False)
 
     def worker(
-        self, queues: str | Iterable[str] | None = None, *, parallel: int = PARALLEL_DEFAULT, **settings: Any
+        self,
+        queues: str | Iterable[str] | None = None,
+        *,
+        parallel: int = PARALLEL_DEFAULT,
+        grace_seconds: float = APP_GRACE_SECONDS,
+        **settings: Any,
     ) -> Worker:
         """Set up the store, and return a worker for the app's tasks without starting it.
 
         Args:
             queues: The queues to claim from. Default: all of the app's.
             parallel: The maximum number of tasks that run concurrently.
+            grace_seconds: How long running steps get to finish when the worker stops.
             **settings: Other arguments for `Worker`, such as `name` or `listener`.
 
         Returns:
@@ -309,7 +318,8 @@ class App:
             task.parameters.check()
         served = self._served(queues)
         runtime = settings.setdefault("runtime", self._connection.runtime)
-        worker, setup = Worker(served, self.store, parallel=parallel, **settings), self._store_setup()
+        worker = Worker(served, self.store, parallel=parallel, grace_seconds=grace_seconds, **settings)
+        worker._shutdown, setup = Shutdown(is_bounded=True), self._store_setup()
         setup.apply(self.queues, served)
         for name, task in self._declarations.items():
             self._signature(task).publish(is_worker=True)
@@ -330,6 +340,7 @@ class App:
         queues: str | Iterable[str] | None = None,
         *,
         parallel: int = PARALLEL_DEFAULT,
+        grace_seconds: float = APP_GRACE_SECONDS,
         once: bool = False,
         drain: bool = False,
     ) -> None:
@@ -338,6 +349,7 @@ class App:
         Args:
             queues: The queues to claim from. Default: all of the app's.
             parallel: The maximum number of tasks that run concurrently.
+            grace_seconds: How long running steps get to finish when the worker stops.
             once: Wait for one task, process it and return.
             drain: Return when the queues have no ready, leased or waiting tasks.
 
@@ -351,41 +363,66 @@ class App:
             pass
         else:
             raise RuntimeError("app.work() cannot be called in a running event loop; use `await app.serve()`")
-        self._worker_with_notices(queues, parallel).run(once=once, drain=drain)
+        outages.when_available(lambda: self._worker_with_notices(queues, parallel, grace_seconds)).run(
+            once=once, drain=drain
+        )
 
     async def serve(
         self,
         queues: str | Iterable[str] | None = None,
         *,
         parallel: int = PARALLEL_DEFAULT,
+        grace_seconds: float = APP_GRACE_SECONDS,
         once: bool = False,
         drain: bool = False,
     ) -> None:
-        """Run the app's tasks on the caller's event loop. Cancelling this releases the running tasks.
+        """Run the app's tasks on the caller's event loop.
+
+        When this is cancelled, running steps get `grace_seconds` to finish, and their tasks are released. A
+        second cancellation releases them immediately.
 
         Args:
             queues: The queues to claim from. Default: all of the app's.
             parallel: The maximum number of tasks that run concurrently.
+            grace_seconds: How long running steps get to finish when the worker stops.
             once: Wait for one task, process it and return.
             drain: Return when the queues have no ready, leased or waiting tasks.
 
         Raises:
             TesseraError: The store is not set up, or a claim failed permanently.
         """
-        worker = await asyncio.to_thread(self._worker_with_notices, queues, parallel)
-        await worker.serve(once=once, drain=drain)
+        outage = outages.Outage()
+        while True:
+            with outage:
+                worker = await asyncio.to_thread(self._worker_with_notices, queues, parallel, grace_seconds)
+                break
+            await asyncio.sleep(outages.RETRY_SECONDS)
+        serving = asyncio.create_task(worker.serve(once=once, drain=drain))
+        self._serving[threading.get_ident()] = worker._settings
+        try:
+            await asyncio.wait([serving])  # unlike `await serving`, this does not pass on a cancellation
+        finally:
+            self._serving.pop(threading.get_ident(), None)
+            worker.stop()
+            await serving
 
     @contextmanager
     def background(
-        self, queues: str | Iterable[str] | None = None, *, parallel: int = PARALLEL_DEFAULT
+        self,
+        queues: str | Iterable[str] | None = None,
+        *,
+        parallel: int = PARALLEL_DEFAULT,
+        grace_seconds: float = APP_GRACE_SECONDS,
     ) -> Iterator[Worker]:
         """Run a worker in a thread for the duration of a `with` block, so that one script is self-contained.
 
-        When the block ends, running tasks get five seconds to finish. Other tasks stay in the store.
+        Entering the block waits for a store that is down. When the block ends, running steps get
+        `grace_seconds` to finish. Unfinished tasks stay in the store.
 
         Args:
             queues: The queues to claim from. Default: all of the app's.
             parallel: The maximum number of tasks that run concurrently.
+            grace_seconds: How long running steps get to finish when the worker stops.
 
         Returns:
             A context manager that yields the running worker.
@@ -394,7 +431,7 @@ class App:
             TesseraError: The app's queues could not be set up, or the worker failed. `Handle.result` also
                 raises the worker's error.
         """
-        worker = self._worker_with_notices(queues, parallel)
+        worker = outages.when_available(lambda: self._worker_with_notices(queues, parallel, grace_seconds))
         thread = BackgroundWorker(worker)
         thread.start()
         self._background.append(thread)
@@ -402,7 +439,7 @@ class App:
             yield worker
         finally:
             self._background.remove(thread)
-            thread.stop()
+            thread.stop(grace_seconds + EXIT_SECONDS)
         if thread.error is not None:
             raise thread.error
 
@@ -467,9 +504,14 @@ class App:
     def _served(self, queues: str | Iterable[str] | None) -> list[str]:
         return self.queues if queues is None else [queues] if isinstance(queues, str) else list(queues)
 
-    def _worker_with_notices(self, queues: str | Iterable[str] | None, parallel: int) -> Worker:
+    def _worker_with_notices(
+        self, queues: str | Iterable[str] | None, parallel: int, grace_seconds: float
+    ) -> Worker:
+        monitoring.start()
         served = self._served(queues)
-        return self.worker(served, parallel=parallel, listener=NoticeLog(self._notices, served))
+        return self.worker(
+            served, parallel=parallel, grace_seconds=grace_seconds, listener=NoticeLog(self._notices, served)
+        )
 
     def _store_setup(self) -> StoreSetup:
         owner = f"{module_name(self._module).rpartition('.')[2]} (queue {self._queue})"
@@ -487,18 +529,17 @@ class App:
             if thread.error is not None:
                 raise thread.error
 
-    def _warn_if_unserved(self, task: models.TaskView, seconds: float) -> None:
-        """Warn, once only, that no worker seems to be running for a task's queue.
-
-        The warning is logged if `task` has been ready for `seconds` and its queue has no running task.
-        """
-        if self._has_warned or task.state != "ready":
-            return
+    def _is_unserved(self, task: models.TaskView, seconds: float) -> bool:
+        """Return True if `task` has been ready for `seconds` and its queue has no running task."""
         since_us = instant_us(max(task.updated_at, task.not_before or ""))
-        if self._connection.runtime.now_us() - since_us < seconds * SECOND_US:
-            return
+        if task.state != "ready" or self._connection.runtime.now_us() - since_us < seconds * SECOND_US:
+            return False
         backlog = self.store.backlog(task.queue)
-        if backlog.leased or backlog.held_back:
+        return not (backlog.leased or backlog.held_back)
+
+    def _warn_if_unserved(self, task: models.TaskView, seconds: float) -> None:
+        """Warn, once only, if no worker seems to be running for a task's queue."""
+        if self._has_warned or not self._is_unserved(task, seconds):
             return
         self._has_warned = True
         if any(queue.name == task.queue and queue.paused for queue in self.store.queues()):

@@ -6,6 +6,7 @@ import asyncio
 import threading
 
 from tessera.worker import Worker
+from tessera.worker.attempt import SHUTDOWN_SECONDS
 
 
 class BackgroundWorker:
@@ -18,7 +19,7 @@ class BackgroundWorker:
     def __init__(self, worker: Worker) -> None:
         self.error: BaseException | None = None
         self._worker = worker
-        self._started = threading.Event()
+        self._started, self._ended = threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._run, name="tessera-worker", daemon=True)
 
     def start(self) -> None:
@@ -26,10 +27,14 @@ class BackgroundWorker:
         self._thread.start()
         self._started.wait()
 
-    def stop(self) -> None:
-        """Stop the worker as SIGTERM would, and wait for it."""
+    def stop(self, seconds: float) -> None:
+        """Stop the worker as SIGTERM would, and wait up to `seconds`. Ctrl-C skips the grace period."""
         self._worker.stop()
-        self._thread.join()
+        try:
+            self._ended.wait(seconds)  # an interrupted `join` cannot be repeated before Python 3.13
+        finally:
+            self._worker.stop(at_once=True)
+            self._thread.join(SHUTDOWN_SECONDS)
 
     def _run(self) -> None:
         try:
@@ -38,6 +43,7 @@ class BackgroundWorker:
             self.error = error
         finally:
             self._started.set()
+            self._ended.set()
 
     async def _serve(self) -> None:
         asyncio.get_running_loop().call_soon(self._started.set)  # `serve` is running by its first `await`

@@ -57,7 +57,8 @@ class Connection:
     @property
     def runtime(self) -> Runtime:
         """The store's source of time and randomness, which a test may have replaced."""
-        return getattr(self.store.door, "runtime", None) or real_runtime()
+        store = self._opened or self.given  # opening it could fail
+        return (isinstance(store, Tessera) and getattr(store.door, "runtime", None)) or real_runtime()
 
     def close(self) -> None:
         """Close the store, unless it was passed in already open."""

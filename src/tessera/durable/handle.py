@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Generator
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
@@ -17,6 +18,7 @@ from tessera.durable.context import current_context
 from tessera.durable.history.entries import RESULT
 from tessera.durable.usage import running_step
 from tessera.worker import Failed
+from tessera.worker.outages import Outage
 
 if TYPE_CHECKING:
     from tessera.durable.task import Task
@@ -27,6 +29,10 @@ POLL_SECONDS_MIN: Final = 0.005
 POLL_SECONDS_MAX: Final = 1.0
 POLL_SHARE: Final = 0.1  # of the time waited so far, so that polling adds at most this share to a wait
 UNCLAIMED_SECONDS: Final = 3.0  # before a warning that no worker takes the task
+_BLOCKS_WORKER: Final = (
+    "handle.result() blocks the event loop on which app.serve() runs tasks; use `await handle` or "
+    "`await handle.result_async(timeout)`"
+)
 
 is_loading_app: ContextVar[bool] = ContextVar("tessera_is_loading_app", default=False)  # in `tessera work`
 
@@ -96,7 +102,7 @@ class Handle(Generic[R]):
         """Wait until the task has ended, and return its result.
 
         If no worker takes the task, a warning explains how to start one. If the task needs an approval, a log
-        message shows the command with which to give it.
+        message shows the command with which to give it. The wait continues while the store is down.
 
         Args:
             timeout: The longest time to wait, in seconds. Default: unlimited.
@@ -108,19 +114,22 @@ class Handle(Generic[R]):
             TaskFailed: The task is dead or was cancelled.
             TimeoutError: The task has not ended within `timeout`. It keeps running.
             InvalidValue: The stored result does not match the return type.
+            RuntimeError: The wait blocks the event loop on which `App.serve` would run the task.
             NotFound: The task does not exist.
         """
         self._check_may_wait()
-        runtime = self._task.app._connection.runtime
+        runtime, outage = self._task.app._connection.runtime, Outage()
         start_us = runtime.elapsed_us()
-        while (pause := self._poll((runtime.elapsed_us() - start_us) / SECOND_US, timeout)) is not None:
-            runtime.sleep(pause)
-        return self._result()
+        while True:
+            with outage:
+                if self._has_ended((runtime.elapsed_us() - start_us) / SECOND_US, timeout):
+                    return self._result()
+            runtime.sleep(self._pause((runtime.elapsed_us() - start_us) / SECOND_US, timeout, outage))
 
     async def result_async(self, timeout: float | None = None) -> R:
         """Wait asynchronously for the task to end, and return its result.
 
-        Cancelling the wait does not cancel the task.
+        Cancelling the wait does not cancel the task. The wait continues while the store is down.
 
         Args:
             timeout: The longest time to wait, in seconds. Default: unlimited.
@@ -134,10 +143,12 @@ class Handle(Generic[R]):
         """
         self._check_may_wait()
         clock = asyncio.get_running_loop().time
-        start = clock()
-        while (pause := await asyncio.to_thread(self._poll, clock() - start, timeout)) is not None:
-            await asyncio.sleep(pause)
-        return await asyncio.to_thread(self._result)
+        start, outage = clock(), Outage()
+        while True:
+            with outage:
+                if await asyncio.to_thread(self._has_ended, clock() - start, timeout):
+                    return await asyncio.to_thread(self._result)
+            await asyncio.sleep(self._pause(clock() - start, timeout, outage))
 
     def _check_may_wait(self) -> None:
         refuse_in_task(
@@ -159,23 +170,34 @@ class Handle(Generic[R]):
             )
         return view
 
-    def _poll(self, waited: float, timeout: float | None) -> float | None:
-        """Return None if the task has ended, and otherwise the seconds until the next poll."""
+    def _has_ended(self, waited: float, timeout: float | None) -> bool:
+        """Return True if the task has ended. Raise an exception if the wait cannot continue."""
         view = self._view()
         if view.state in ENDED_STATES:
-            return None
+            return True
         app = self._task.app
         app._check_background_workers()
         if view.wait_reason == "input":
             app._notices.parked(view.task_id, view.parks)
-        is_late = timeout is not None and waited >= timeout
+        blocked = app._serving.get(threading.get_ident())
         if waited >= UNCLAIMED_SECONDS:
-            app._warn_if_unserved(view, UNCLAIMED_SECONDS)
-        if is_late:
+            if blocked is None or app._background or view.queue not in blocked.queues:
+                app._warn_if_unserved(view, UNCLAIMED_SECONDS)
+            elif view.worker == blocked.name or app._is_unserved(view, UNCLAIMED_SECONDS):
+                raise RuntimeError(_BLOCKS_WORKER)  # no sooner, because another worker may run the task
+        if timeout is not None and waited >= timeout:
             state = "waiting for an answer" if view.park_reason and view.state == "waiting" else view.state
-            raise TimeoutError(f"task {view.task_id} is still {state} after {timeout:g} s")
+            advice = f"; {_BLOCKS_WORKER}" if blocked else ""
+            raise TimeoutError(f"task {view.task_id} is still {state} after {timeout:g} s{advice}")
+        return False
+
+    def _pause(self, waited: float, timeout: float | None, outage: Outage) -> float:
+        """Return the seconds until the next poll. Raise `TimeoutError` if an outage outlasts `timeout`."""
+        if outage.error and timeout is not None and waited >= timeout:
+            message = f"could not read task {self._task_id} within {timeout:g} s: {outage.error}"
+            raise TimeoutError(message) from outage.error
         pause = min(max(POLL_SECONDS_MIN, waited * POLL_SHARE), POLL_SECONDS_MAX)
-        return pause if timeout is None else min(pause, timeout - waited)
+        return pause if timeout is None else min(pause, max(0, timeout - waited))
 
     def _result(self) -> R:
         store, view = self._task.app.store, self._view()

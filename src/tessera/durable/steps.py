@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import wait
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from types import FunctionType
 from typing import Any, Final
@@ -313,7 +314,8 @@ class Step(Call):
             execution.elapsed_us(),
         )
         try:
-            yield self._function if test is None else test.step_function(self.name, self._function)
+            with _span(self.name):
+                yield self._function if test is None else test.step_function(self.name, self._function)
         finally:
             running_step.reset(tokens[0])
             inside.reset(tokens[1])
@@ -411,6 +413,11 @@ class Step(Call):
         journal, usage, self._usage = self._execution.journal, self._usage, Usage()
         for fields in filter(None, (*costs, *usage.other_models.values())):
             journal.add({"key": journal.new_key(), "name": "cost", **fields})
+
+
+def _span(name: str) -> AbstractContextManager[object]:
+    spans = sys.modules.get("tessera.worker.otel_spans")  # the worker imports it if the application traces
+    return getattr(spans, "step_span", nullcontext)(name)
 
 
 async def _called(function: partial[Any]) -> Any:

@@ -14,6 +14,7 @@ from tessera.core.limits import DESCENDANTS_UNFINISHED_MAX, NESTING_LEVELS_MAX
 from tessera.core.names import EFFECT_RANK, LITE
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
+from tessera.core.trace_context import well_formed
 from tessera.limits import resources, task_groups
 from tessera.queue import (
     brief_details,
@@ -77,6 +78,7 @@ class NewChildren:
         entries: Sequence[Child],
         documents: Sequence[str],
         omitted: Mapping[str, TaskRow | None],
+        traceparent: str | None = None,
     ) -> None:
         if parent.depth >= NESTING_LEVELS_MAX:
             raise InvalidRequest(
@@ -88,7 +90,10 @@ class NewChildren:
             raise InvalidRequest(
                 "children: the `task_id` of a child is already in use: choose new ids, or omit them"
             )
-        queue, trace = tasks.queue_of(tx, parent), briefs.trace_of(tx, runtime, parent.task_id)
+        queue, trace = (
+            tasks.queue_of(tx, parent),
+            well_formed(traceparent) or briefs.trace_of(tx, runtime, parent.task_id),
+        )
         children = [
             _child(tx, caller, parent, queue, task_ids, index, child, documents[index], trace)
             for index, child in enumerate(entries)

@@ -5,18 +5,18 @@ from __future__ import annotations
 from msgspec import structs
 
 from tessera.core.models import Model
-from tessera.queue.models import TaskBatch, TaskSpec
+from tessera.queue.models import TaskBatch
 
 
 def of_tasks(request: Model, traceparent: str | None) -> Model:
-    """Return an enqueue request with `traceparent` set on every task that lacks one.
+    """Return a request that creates tasks, with `traceparent` set on every task that lacks one.
 
     Requests of other types are returned unchanged.
     """
     if traceparent is None:
         return request
     match request:
-        case TaskSpec(traceparent=None):
+        case Model() if getattr(request, "traceparent", "") is None:
             return structs.replace(request, traceparent=traceparent)
         case TaskBatch():
             tasks = [

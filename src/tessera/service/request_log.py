@@ -21,6 +21,7 @@ from tessera.core.timestamps import rfc3339, rfc3339_uncached
 
 _FLUSH_SECONDS: Final = 0.1
 _FLUSH_LINES: Final = 500
+_TASK_FIELDS: Final = ("task_id", "queue", "kind", "attempt", "outcome")  # in a worker's records
 _SECRET = re.compile(API_KEY_PATTERN)
 _encode = msgspec.json.Encoder().encode
 
@@ -41,6 +42,7 @@ class LogFormatter(logging.Formatter):
         if not self._as_json:
             return f"{at} {record.levelname.lower()} {record.name}: {message}"
         line = {"at": at, "level": record.levelname.lower(), "logger": record.name, "message": message}
+        line |= {name: getattr(record, name) for name in _TASK_FIELDS if hasattr(record, name)}
         return _encode(line).decode(errors="replace")
 
 

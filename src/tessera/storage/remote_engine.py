@@ -128,7 +128,7 @@ class RemoteEngine(_BaseEngine):
 
     def _check_open(self) -> None:
         if self._closed_reason is not None:
-            raise Unavailable(self._closed_reason, definite=True)
+            raise Unavailable(self._closed_reason, definite=True, permanent=True)
 
 
 class RemoteLoopWrites:

@@ -57,7 +57,9 @@ class GroupChanges:
             omitted[task_id] = replace(row, state=CANCELLED) if row.serial in stopped else row
         new = {task_id: group for task_id, group in group_of.items() if task_id not in omitted}
         self._children = (
-            split.NewChildren(tx, runtime, caller, parent, request.children, documents, omitted)
+            split.NewChildren(
+                tx, runtime, caller, parent, request.children, documents, omitted, request.traceparent
+            )
             if new
             else None
         )

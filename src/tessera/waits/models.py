@@ -57,6 +57,8 @@ class UpdateWaits(Model, frozen=True):
     """Wait for all of `groups` instead of the first."""
     needs_cleanup: bool = False
     """Enqueue a clean-up task if the task is cancelled during this suspension."""
+    traceparent: Annotated[str, Meta(pattern=names.TRACEPARENT_PATTERN)] | None = None
+    """The W3C trace context for new children. Default: the request's, or else the task's."""
 
 
 class WaitGroup(Answer, frozen=True):

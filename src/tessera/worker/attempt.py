@@ -331,6 +331,7 @@ class Attempt:
             from tessera.worker import tracebacks  # imported lazily: only failures need it
 
             text = tracebacks.formatted(traced)
+            why += tracebacks.advice(text)
             await self.held.store_traceback(text)
         output = FAILED_CHILDREN if children.caused(error, self.held.lease) else None
         return replace(await self._submit_failure(why, retry=retry, output=output), traceback=text)

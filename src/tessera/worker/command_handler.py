@@ -26,6 +26,7 @@ from tessera.worker.circuit_breaker import PAUSE_SECONDS, CircuitBreaker
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Failed, Release, Unfit
 from tessera.worker.program import CANNOT_RUN, SCRATCH_PREFIX, Program, Start, Verdict, start_here
+from tessera.worker.shutdown import Shutdown
 from tessera.worker.worker import Worker
 
 GRACE_SECONDS: Final = 5  # between SIGTERM and SIGKILL
@@ -179,7 +180,7 @@ class CommandHandler:
             interrupted.cancel()
 
 
-def run_worker(worker: Worker, *, once: bool, drain: bool) -> None:
+def run_worker(worker: Worker, shutdown: Shutdown | None = None, *, once: bool, drain: bool) -> None:
     """Run a worker as the main job of this process.
 
     Temporary directories left by killed workers are removed first. On SIGUSR1, the worker finishes its
@@ -187,6 +188,7 @@ def run_worker(worker: Worker, *, once: bool, drain: bool) -> None:
     example because a program is missing.
     """
     sweep(SCRATCH_PREFIX)
+    worker._shutdown = shutdown or worker._shutdown
     with ExitStack() as stack:
         if threading.current_thread() is threading.main_thread():
             previous = signal.signal(signal.SIGUSR1, lambda *_: worker.finish() or sys.exit(0))

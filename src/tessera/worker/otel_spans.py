@@ -6,11 +6,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from opentelemetry import trace
-from opentelemetry.trace import Span, SpanKind
+from opentelemetry.trace import Span, SpanKind, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from tessera.core.names import VERSION
 from tessera.queue.models import Lease
+from tessera.worker.reports import FAILED, LOST
 
 
 @contextmanager
@@ -24,3 +25,25 @@ def attempt_span(lease: Lease) -> Iterator[Span]:
             span.set_attribute(f"tessera.{name}", getattr(lease, name))
         span.set_attribute("tessera.attempt", lease.attempts)
         yield span
+
+
+def set_outcome(span: Span, outcome: str) -> None:
+    """Record on an attempt's span how the attempt ended."""
+    span.set_attribute("tessera.outcome", outcome)
+    span.set_status(StatusCode.ERROR if outcome in (FAILED, LOST) else StatusCode.UNSET)
+
+
+@contextmanager
+def step_span(name: str) -> Iterator[None]:
+    """Open a span for one run of a step. It omits an error's text, which may quote the task's data."""
+    with trace.get_tracer("tessera", VERSION).start_as_current_span(
+        "tessera.step",
+        attributes={"tessera.step": name},
+        record_exception=False,
+        set_status_on_exception=False,
+    ) as span:
+        try:
+            yield
+        except Exception as error:
+            span.set_status(StatusCode.ERROR, type(error).__name__)
+            raise

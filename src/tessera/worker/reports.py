@@ -71,6 +71,12 @@ class Listener(Protocol):
         """
 
 
+def log_fields(report: Report) -> dict[str, object]:
+    """Return the `extra` attributes for an attempt's log record."""
+    fields = {name: getattr(report.lease, name) for name in ("task_id", "queue", "kind")}
+    return fields | {"attempt": report.lease.attempts, "outcome": report.word}
+
+
 def announce(line: str) -> None:
     """Log a line that the user should see. If logging is not configured, write it to standard error."""
     if log.hasHandlers():
@@ -108,6 +114,7 @@ class Log:
             lease.attempts,
             report.seconds,
             why,
+            extra=log_fields(report),
         )
 
     def cannot_claim(self, trouble: TesseraError) -> None:

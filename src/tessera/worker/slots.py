@@ -41,6 +41,9 @@ ORPHAN_SECONDS: Final = 4.0  # time allowed for releasing a lease that a cancell
 ANY: Final = "*"
 T = TypeVar("T")
 MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the queues to claim from
+# For the metrics of this process:
+active_runs: set[WorkerRun] = set()
+observers: list[Callable[[Report], None]] = []
 
 
 class Settings(Struct, frozen=True):
@@ -127,6 +130,11 @@ class WorkerRun:
         if self._error is not None:
             raise self._error
         return self._last
+
+    @property
+    def running(self) -> int:
+        """The number of tasks that are running."""
+        return len(self._attempts)
 
     def finish(self) -> None:
         """Stop claiming and let running handlers finish."""
@@ -416,8 +424,10 @@ class WorkerRun:
             finally:
                 self._attempts.discard(attempt)
             if span is not None:
-                span.set_attribute("tessera.outcome", report.word)
+                import_module("tessera.worker.otel_spans").set_outcome(span, report.word)
         self._listener.settled(report)
+        for observe in observers:
+            observe(report)
         if attempt.unfit is not None:
             raise attempt.unfit
         if self._waits and slot.is_beside_free_slots:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from traceback import TracebackException
 from typing import Final
@@ -16,6 +17,10 @@ _OWN_FRAMES: Final = (
     os.path.join(_PACKAGE, "worker", "attempt.py"),
     os.path.join(_PACKAGE, "worker", "guarded_tasks.py"),
     os.path.join(_PACKAGE, "durable", ""),
+)
+_OTHER_LOOP: Final = (
+    " (An async client works on only one event loop, and app.background() has its own. Run `app.serve()` on "
+    "the application's loop, or give the tasks their own client.)"
 )
 _OMISSION: Final = b"\n[...]\n"
 _REDACTED_BYTES_MAX: Final = 4 * TRANSCRIPT_ENTRY_BYTES_MAX  # redaction blocks the event loop
@@ -31,6 +36,15 @@ def formatted(error: BaseException) -> str:
         part.stack[:] = [frame for frame in part.stack if not frame.filename.startswith(_OWN_FRAMES)]
     text = _without_middle("".join(summary.format()), _REDACTED_BYTES_MAX)
     return _without_middle(Redactor(in_variables(os.environ)).redact(text), TRANSCRIPT_ENTRY_BYTES_MAX)
+
+
+def advice(traceback: str) -> str:
+    """Return text to append to an error whose traceback shows a known mistake, or an empty string."""
+    return (
+        _OTHER_LOOP
+        if re.search("bound to a different event loop|attached to a different loop", traceback)
+        else ""
+    )
 
 
 def _parts(summary: TracebackException) -> Iterator[TracebackException]:

@@ -1,4 +1,4 @@
-"""The public `Worker` class: handler registration, settings and signal handling."""
+"""The public `Worker` class: handler registration, settings, starting and stopping."""
 
 from __future__ import annotations
 
@@ -6,11 +6,10 @@ import asyncio
 import inspect
 import os
 import platform
-import signal
 import threading
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, nullcontext
-from typing import Any, Final, TypeVar
+from collections.abc import Callable, Iterable
+from contextlib import nullcontext
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -20,12 +19,13 @@ from tessera.core.limits import WORKER_CHARS_MAX
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.store_urls import Where
 from tessera.library import Tessera
+from tessera.worker import monitoring, outages
 from tessera.worker.attempt import Handler
-from tessera.worker.reports import Listener, Log, Report
-from tessera.worker.slots import ANY, MayClaim, Settings, WorkerRun
+from tessera.worker.reports import Listener, Log, Report, log
+from tessera.worker.shutdown import SUBMIT_SECONDS, Shutdown
+from tessera.worker.slots import ANY, MayClaim, Settings, WorkerRun, active_runs
 from tessera.worker.store_access import async_view
 
-SIGNALS: Final = (signal.SIGINT, signal.SIGTERM)
 AnyHandler = TypeVar("AnyHandler", bound=Callable[..., Any])
 
 
@@ -104,6 +104,7 @@ class Worker:
         self._listener = listener or Log()
         self._handlers: dict[str, Handler] = {}
         self._parallel = parallel
+        self._shutdown, self._is_stopped = Shutdown(), False
         self._current_run: WorkerRun | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._may_claim: MayClaim | None = None
@@ -231,10 +232,12 @@ class Worker:
         Args:
             at_once: Skip the grace period and release running tasks immediately, as a second signal does.
         """
-        current, loop = self._current_run, self._loop
+        current, loop, self._is_stopped = self._current_run, self._loop, True
         if current is not None and loop is not None:
-            current.watchdog.stop_within(0 if at_once else self._settings.grace_seconds)
-            loop.call_soon_threadsafe(current.stop, at_once)
+            current.watchdog.stop_within(
+                0 if at_once else self._settings.grace_seconds + self._shutdown.finish_seconds
+            )
+            loop.call_soon_threadsafe(self._stop, current, at_once)
 
     def finish(self) -> bool:
         """Stop claiming tasks, and exit once the running handlers have finished.
@@ -253,7 +256,11 @@ class Worker:
 
     async def _run(self, **mode: bool) -> None:
         in_main = threading.current_thread() is threading.main_thread()
-        with self._handling_signals() if in_main else nullcontext():
+        with (
+            self._shutdown.handling_signals(self.stop, self._settings.grace_seconds)
+            if in_main
+            else nullcontext()
+        ):
             await self._serve(**mode)
 
     async def _serve(self, **mode: bool) -> Report | None:
@@ -261,14 +268,18 @@ class Worker:
             raise ValueError("the worker has no handler; register one with @worker.handles()")
         if self._current_run is not None:
             raise RuntimeError("the worker is already running")
+        if isinstance(self._listener, Log):
+            monitoring.start()
         given = self._store
         store = (
-            given if isinstance(given, Tessera) else open_store(given, key=self._key, runtime=self._runtime)
+            given if isinstance(given, Tessera) else await self._open_store(given, not mode.get("claim_once"))
         )
+        if store is None:
+            return None
         async_store, waits = async_view(store)
         self._loop = asyncio.get_running_loop()
         self._current_run = WorkerRun(
-            replace(self._settings, **mode),
+            replace(self._settings, on_stuck=self._shutdown.on_stuck, **mode),
             store,
             async_store,
             waits,
@@ -277,11 +288,13 @@ class Worker:
             self._runtime,
             self._may_claim,
         )
+        active_runs.add(self._current_run)
         try:
             if isinstance(self._listener, Log) and not mode.get("claim_once"):
                 self._listener.started(self._description())
             return await self._current_run.work(self._parallel)
         finally:
+            active_runs.discard(self._current_run)
             self._current_run = None
             await async_store.close()
             if store is not given:
@@ -293,28 +306,25 @@ class Worker:
         name = self._settings.name
         return f"worker {name} started (queues: {queues}; kinds: {kinds}; parallel: {self._parallel})"
 
-    @contextmanager
-    def _handling_signals(self) -> Iterator[None]:
-        loop, received = asyncio.get_running_loop(), 0
-        previous = {number: signal.getsignal(number) for number in SIGNALS}
+    async def _open_store(self, where: Where | None, may_wait: bool) -> Tessera | None:
+        """Open the store, and wait while it is down. Return None if the worker is stopped first."""
+        outage, self._is_stopped = outages.Outage(), False
+        while not self._is_stopped:
+            with outage if may_wait else nullcontext():
+                return open_store(where, key=self._key, runtime=self._runtime)
+            await asyncio.sleep(outages.RETRY_SECONDS)
+        return None
 
-        def on_signal() -> None:
-            nonlocal received
-            received += 1
-            self.stop(at_once=received > 1)
-            if received > 1:  # a further signal gets the default behaviour
-                for number in SIGNALS:
-                    loop.remove_signal_handler(number)
-                    signal.signal(number, signal.SIG_DFL)
-
-        for number in SIGNALS:
-            loop.add_signal_handler(number, on_signal)
-        try:
-            yield
-        finally:
-            for number in SIGNALS:
-                loop.remove_signal_handler(number)
-                signal.signal(number, previous[number])
+    def _stop(self, run: WorkerRun, at_once: bool) -> None:
+        loop, grace = asyncio.get_running_loop(), self._settings.grace_seconds
+        if self._shutdown.finish_seconds and not at_once:
+            run.finish()
+            loop.call_later(self._shutdown.finish_seconds, run.stop)
+        else:
+            run.stop(at_once)
+        if self._shutdown.is_bounded and not at_once:
+            loop.call_later(grace + SUBMIT_SECONDS, run.stop, True)
+            log.info("stopping: running steps get up to %g s to finish", grace)
 
 
 def _check_signature(handler: Handler) -> None:

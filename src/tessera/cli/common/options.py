@@ -86,11 +86,17 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
     @key_file
     @takes_url
     @functools.wraps(body)
-    def command(url: str, *args: Any, key_file: str | None, **options: Any) -> None:
+    def command(
+        url: str,
+        *args: Any,
+        key_file: str | None,
+        retrying: Callable[[Callable[[], Tessera]], Tessera] = lambda connect: connect(),
+        **options: Any,
+    ) -> None:
         from tessera.cli.common.queue_names import suggesting_queues
 
         key = key_file and read_key(key_file)
-        store = opened(url, key, makes=makes, retries=retries, of_agents=of_agents)
+        store = retrying(lambda: opened(url, key, makes=makes, retries=retries, of_agents=of_agents))
         with store, suggesting_queues(store):
             try:
                 body(store, *args, **options)

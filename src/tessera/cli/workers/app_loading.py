@@ -63,7 +63,7 @@ def _import(name: str, *directories: str) -> ModuleType:
     is_imported, token = name in sys.modules, is_loading_app.set(True)
     try:
         module = importlib.import_module(name)
-    except Exception as error:
+    except (Exception, SystemExit) as error:
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
             raise click.UsageError(
                 f"module {name} was not found in {os.getcwd()} or among the installed packages. Run the "
@@ -80,7 +80,7 @@ def _import(name: str, *directories: str) -> ModuleType:
     return module
 
 
-def _import_failure(name: str, error: Exception) -> str:
+def _import_failure(name: str, error: BaseException) -> str:
     """Describe an error in the user's module, with its traceback but without the import machinery."""
     report = traceback.TracebackException.from_exception(error)
     frames = [frame for frame in report.stack[1:] if "importlib" not in frame.filename]

@@ -10,12 +10,23 @@ from click.core import ParameterSource
 
 from tessera.cli.common import options
 from tessera.cli.workers.app_loading import load_app
-from tessera.cli.workers.reporter import TerminalReporter, warn
+from tessera.cli.workers.reporter import TerminalReporter
 from tessera.durable.app import PARALLEL_DEFAULT
+from tessera.worker import monitoring, outages, shutdown
 from tessera.worker.command_handler import run_worker
+from tessera.worker.reports import log
 
 _CLAIM_OPTIONS: Final = {"queue", "app_queues", "worker", "effect_classes", "parallel", "poll_seconds"}
-_APPLICABLE: Final = _CLAIM_OPTIONS | {"command", "once", "drain", "quiet", "url", "key_file"}
+_APPLICABLE: Final = _CLAIM_OPTIONS | {
+    "command",
+    "once",
+    "drain",
+    "quiet",
+    "url",
+    "key_file",
+    "grace",
+    "processes",
+}
 
 
 def work_on_app(address: str, queues: tuple[str, ...]) -> None:
@@ -29,25 +40,41 @@ def work_on_app(address: str, queues: tuple[str, ...]) -> None:
     url = params["url"] if "url" in given or ctx.find_root().params.get("store") else None
     if url is not None:  # for code that opens the default store itself
         os.environ["TESSERA_STORE"] = url
-    app, reporter = load_app(address), TerminalReporter(params["quiet"])
+    app, reporter = load_app(address), TerminalReporter(params["quiet"], log.log)
+    if not log.hasHandlers():
+        ctx.with_resource(monitoring.log_to_stderr())
+    monitoring.start()
     served, parallel = queues or app.queues, params["parallel"] if "parallel" in given else PARALLEL_DEFAULT
-    with app.using(url, key=params["key_file"] and options.read_key(params["key_file"])):
-        try:
-            worker = app.worker(
+    key = params["key_file"] and options.read_key(params["key_file"])
+    outages.when_available(lambda: ctx.with_resource(app.using(url, key=key)))
+    try:
+        worker = outages.when_available(
+            lambda: app.worker(
                 served,
                 parallel=parallel,
                 name=params["worker"],
                 poll_seconds=params["poll_seconds"],
                 effect_classes=params["effect_classes"] or None,
                 listener=reporter,
+                **options.given(grace_seconds=params["grace"]),
             )
-        except TypeError as error:
-            raise click.ClickException(str(error)) from error
-        if not params["quiet"]:
-            warn(
-                f"worker started on {app.location} (queues: {', '.join(served)}; "
-                f"tasks: {', '.join(app.tasks)}; parallel: {parallel})"
-            )
-        run_worker(worker, once=params["once"], drain=params["drain"])
+        )
+    except TypeError as error:
+        raise click.ClickException(str(error)) from error
+    if not params["quiet"]:
+        log.info(
+            "worker started on %s (queues: %s; tasks: %s; parallel: %d)",
+            app.location,
+            ", ".join(served),
+            ", ".join(app.tasks),
+            parallel,
+        )
+    rules = shutdown.Shutdown(is_bounded=True, is_supervised=bool(ctx.obj), on_stuck=_exit)
+    run_worker(worker, rules, once=params["once"], drain=params["drain"])
     if reporter.result_lost:
         raise click.exceptions.Exit(1)
+
+
+def _exit(reason: str) -> None:
+    log.error("exiting because the worker is stuck: %s", reason)
+    os._exit(os.EX_SOFTWARE)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -21,7 +23,9 @@ warn = partial(click.echo, err=True)
 class TerminalReporter:
     """A worker listener that prints one line per attempt."""
 
-    def __init__(self, quiet: bool) -> None:
+    def __init__(self, quiet: bool, log: Callable[..., None] = lambda _, line, **__: warn(line)) -> None:
+        """Create a reporter. `log` is called like `Logger.log`, and by default prints only the message."""
+        self._log = log
         self._quiet = quiet
         self._lost_claimed_at: str | None = None
         self._holder = "command"
@@ -62,22 +66,24 @@ class TerminalReporter:
         elif word == reports.DONE and lease.claimed_at > (self._lost_claimed_at or ""):
             self._lost_claimed_at = None
         by_holder = self._agent_outcomes.pop((lease.task_id, lease.attempts), reports.HANDED_BACK)
-        if self._quiet and word not in (reports.LOST, reports.FAILED):
+        level = logging.WARNING if word in (reports.LOST, reports.FAILED) else logging.INFO
+        if self._quiet and level == logging.INFO:
             return
         if word == reports.HANDED_BACK:
             word = f"{by_holder} by the {self._holder}"
         line = f"{word}: {lease.task_id} ({lease.kind}, attempt {lease.attempts}, {report.seconds:.1f} s)"
-        warn(f"{line}: {shortened(report.why, LINE_CHARS)}" if report.why else line)
-        if report.traceback:
-            warn(visible(report.traceback.rstrip()))
+        why = report.why and f": {shortened(report.why, LINE_CHARS)}"
+        traceback = report.traceback and f"\n{visible(report.traceback.rstrip())}"
+        self._log(level, f"{line}{why}{traceback}", extra=reports.log_fields(report))
 
     def cannot_claim(self, trouble: TesseraError) -> None:
         """Print that a claim failed and will be retried."""
-        warn(f"could not claim a task ({trouble.code}: {trouble}); retrying")
+        self._log(logging.WARNING, f"could not claim a task ({trouble.code}: {trouble}); retrying")
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
         """Print that a result could not be submitted and that the worker is retrying."""
-        warn(
+        self._log(
+            logging.WARNING,
             f"could not submit task {lease.task_id} (the store is not responding); retrying for at least"
-            f" {seconds:.0f} s, even after SIGTERM or Ctrl-C. A second signal discards the result"
+            f" {seconds:.0f} s, even after SIGTERM or Ctrl-C. A second signal discards the result",
         )

@@ -177,6 +177,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from contextlib import suppress
 
     from tessera.core.errors import TesseraError
+    from tessera.core.supervised_process import FINISH
     from tessera.swarm import config
     from tessera.swarm.dependencies import task_status
     from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
@@ -188,7 +189,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     control, key = checkout.root / CONTROL_DIRECTORY, _service_key(url, key_file)
     if finish:
         click.echo("waiting for running tasks: `tessera top` shows them, and `tessera down` stops them now")
-    was_running = processes.end(control / processes.LOCK, processes.FINISH if finish else signal.SIGTERM)
+    was_running = processes.end(control / processes.LOCK, FINISH if finish else signal.SIGTERM)
     click.echo("the agents have stopped" if was_running else "no agents were running")
     workspace, target = config.Workspace(), checkout.commit_of("HEAD")
     tasks: list[task_status.UserTask] = []

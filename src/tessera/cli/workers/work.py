@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import functools
 import shutil
+import signal
+import sys
+import threading
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -38,13 +41,24 @@ def _worker_name(ctx: click.Context, param: click.Parameter, name: str | None) -
 
 
 def _or_app(body: options.Body) -> options.Body:
-    """Decorate the `work` command so that it also accepts a Python app, given as `MODULE:APP`.
+    """Decorate the `work` command so that it also accepts `MODULE:APP` and `--processes`.
 
-    For an app, `body` is not called and no store is opened, because the app opens its own store.
+    In both cases, `body` is not called and no store is opened.
     """
 
     @functools.wraps(body)
-    def command(app_queues: tuple[str, ...], **params: Any) -> None:
+    def command(app_queues: tuple[str, ...], processes: int | None, **params: Any) -> None:
+        from tessera.worker import monitoring, outages
+
+        ctx = click.get_current_context()  # in a supervised process, `ctx.obj` is the process's number
+        if ctx.obj and params["worker"]:
+            ctx.params["worker"] = params["worker"] = f"{params['worker']}-{ctx.obj}"
+        if threading.current_thread() is threading.main_thread():  # until the worker has started
+            previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+            ctx.call_on_close(lambda: signal.signal(signal.SIGTERM, previous))
+        if processes and not ctx.obj:
+            ctx.with_resource(monitoring.log_to_stderr())
+            ctx.exit(_supervise(processes, params))
         if _is_app(params):
             from tessera.cli.workers.app_worker import work_on_app
 
@@ -55,9 +69,20 @@ def _or_app(body: options.Body) -> options.Body:
                 "argument (`tessera work QUEUE`), and add any further queues with --also"
             )
         else:
-            body(**params)
+            ctx.with_resource(monitoring.log_to_stderr())
+            monitoring.start()
+            body(retrying=outages.when_available, **params)
 
     return command
+
+
+def _supervise(processes: int, params: dict[str, Any]) -> int:
+    from tessera.cli.workers.supervisor import Supervisor
+
+    if params["once"] or params["live"]:
+        raise click.UsageError("--processes cannot be used with --once or --live")
+    stdin = sys.stdin.buffer.read() if params["key_file"] == "-" else b""
+    return Supervisor(processes, params["grace"], stdin).run(drain=params["drain"])
 
 
 def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, ...]) -> tuple[str, ...]:
@@ -112,6 +137,18 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     default=1,
     metavar="N",
     help="Concurrent tasks.  [default: 1; app: 16]",
+)
+@click.option(
+    "--processes",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Run N workers, and replace any that crash.",
+)
+@click.option(
+    "--grace",
+    type=options.Seconds(min=0),
+    metavar="SECONDS",
+    help="Wait after SIGTERM.  [default: 0; app: 60]",
 )
 @click.option("--once", is_flag=True, help="Wait for one task, run it and exit.")
 @click.option("--drain", is_flag=True, help="Exit when all tasks have ended, even delayed ones.")
@@ -217,6 +254,7 @@ def work(
     quiet: bool,
     once: bool,
     drain: bool,
+    grace: float | None,
     **agents: Any,
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
@@ -228,29 +266,32 @@ def work(
     also gets TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND,
     TESSERA_WORKER, TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
 
-    SIGTERM or Ctrl-C stops running commands and releases their tasks; SIGUSR1 lets them finish. The exit code
-    is 1 if a result could not be submitted, or after repeated setup failures such as a missing program. When
-    an agent reaches a cost or token limit, a person is asked whether to continue.
+    SIGTERM or Ctrl-C releases running tasks after --grace; SIGUSR1 lets them finish. The exit code is 1 if a
+    result could not be submitted, or after repeated setup failures such as a missing program. When an agent
+    reaches a cost or token limit, a person is asked whether to continue.
 
     \b
     Example:
-      tessera work pipeline:app
+      tessera work pipeline:app --processes 4
       tessera work builds --worker w1 --parallel 4 -- ./compile.sh --fast
       tessera work review --worker w1 --text -- claude -p "Review this."
       tessera work fixes --worker a1 --agent claude --parallel 4 --land
     """
-    from tessera.cli.workers.reporter import TerminalReporter, warn
+    from tessera.cli.workers.reporter import TerminalReporter
     from tessera.worker import Worker
     from tessera.worker.circuit_breaker import CircuitBreaker
     from tessera.worker.command_handler import GRACE_SECONDS, CommandHandler, run_worker, store_environment
+    from tessera.worker.reports import log
+    from tessera.worker.shutdown import Shutdown
 
     if agents["live"] and (agents["agent"] is None or parallel > 1):
         raise click.UsageError("--live needs --agent, and does not allow --parallel above 1")
     params = click.get_current_context().params
-    reporter, queues = TerminalReporter(quiet), (queue, *also)
+    reporter, queues = TerminalReporter(quiet, log.log), (queue, *also)
     env = store_environment(str(params["url"]), params["key_file"])
     if drain and not quiet:
         _mention_pauses(store, queues)
+    shutdown = Shutdown(finish_seconds=grace or 0, is_supervised=bool(click.get_current_context().obj))
     breaker = None if keep_going or once else CircuitBreaker()
     if agents["agent"] is None and not agents["worktree"]:
         if agents["sandbox"]:
@@ -265,8 +306,8 @@ def work(
             listener=reporter,
             effect_classes=effect_classes or None,
         )
-        runner.handles(*kinds)(CommandHandler(command, env, text=text, breaker=breaker, warn=warn))
-        run_worker(runner, once=once, drain=drain)
+        runner.handles(*kinds)(CommandHandler(command, env, text=text, breaker=breaker, warn=log.warning))
+        run_worker(runner, shutdown, once=once, drain=drain)
     else:
         from tessera.cli.workers import worker_spec
         from tessera.swarm.supervisor.workers import agent_worker
@@ -281,9 +322,9 @@ def work(
             poll_seconds=poll_seconds,
         )
         with agent_worker(
-            spec, store, env, warn, reporter, kinds=kinds, breaker=breaker, drain=drain
+            spec, store, env, log.warning, reporter, kinds=kinds, breaker=breaker, drain=drain
         ) as runner:
-            run_worker(runner, once=once, drain=drain)
+            run_worker(runner, shutdown, once=once, drain=drain)
     if reporter.result_lost:
         raise click.exceptions.Exit(1)
 

@@ -271,10 +271,27 @@ def _session_of(connection: Connection) -> Session:
     return session
 
 
+# libpq gives a failed connection no error code.
+_REJECTIONS: Final = (
+    "authentication failed",
+    "no password",
+    "does not exist",
+    "no such database",
+    "permission denied",
+    "pg_hba.conf",
+    "certificate",
+)
+
+
 def _unreachable(dsn: Dsn, error: psycopg.Error) -> Unreachable:
     """Build an `Unreachable` error. The host and cause go in its `inside` field, which only operators see."""
     detail = " ".join(dsn.cleaned(str(error)).split())
-    return Unreachable("the database cannot be reached; try again", definite=True, inside=detail)
+    return Unreachable(
+        "the database cannot be reached; try again",
+        definite=True,
+        inside=detail,
+        permanent=any(words in detail for words in _REJECTIONS),
+    )
 
 
 def may_be_starting(dsn: Dsn) -> bool:

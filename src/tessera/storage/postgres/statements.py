@@ -142,7 +142,7 @@ class Pipeline:
         elif isinstance(entry, PendingResult):
             entry.changed = result.command_tuples or 0
             if result.ntuples and result.nfields != (entry.statement.columns or result.nfields):
-                error = error or Unavailable(UPGRADED, definite=True)
+                error = error or Unavailable(UPGRADED, definite=True, permanent=True)
             elif result.ntuples:
                 self._transformer.set_pgresult(result)
                 entry.rows = self._transformer.load_rows(0, result.ntuples, entry.statement.make)

@@ -60,7 +60,7 @@ def upgraded(connection: apsw.Connection) -> Unavailable | None:
         version = connection.execute("select max(version) from migrations").get
     except apsw.Error:
         return None
-    return Unavailable(UPGRADED, definite=True) if version > len(migrations()) else None
+    return Unavailable(UPGRADED, definite=True, permanent=True) if version > len(migrations()) else None
 
 
 def migrations(directory: Path = MIGRATIONS) -> list[Migration]:

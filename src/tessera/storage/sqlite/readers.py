@@ -169,7 +169,7 @@ class Readers:
         reader = None
         try:
             if self._closed:
-                raise Unavailable("the store is closed", definite=True)
+                raise Unavailable("the store is closed", definite=True, permanent=True)
             reader = self._take_reader()
             return reader.read(query, self._runtime, args)
         except (apsw.Error, TypeError) as error:  # TypeError: a newer schema may have added columns

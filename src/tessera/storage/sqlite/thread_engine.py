@@ -172,7 +172,7 @@ class DirectEngine:
 
     def _check(self) -> None:
         if self._closed_reason is not None:
-            raise Unavailable(self._closed_reason, definite=True)
+            raise Unavailable(self._closed_reason, definite=True, permanent=True)
 
     def _check_files(self) -> None:
         """Raise `Unavailable` if the store's files were removed or replaced.

@@ -13,6 +13,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDen
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.store_urls import is_service
+from tessera.core.supervised_process import Part
 from tessera.library import Tessera
 from tessera.swarm import gates, poller
 from tessera.swarm.blockers import Blocked
@@ -29,7 +30,7 @@ from tessera.swarm.supervisor import last_target, leftovers, parts, reported, su
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
-from tessera.swarm.supervisor.processes import Part, Signals, stop_all
+from tessera.swarm.supervisor.processes import Signals, stop_all, worker_part
 from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.workspace.workspaces import Workspaces
 
@@ -82,8 +83,8 @@ class RunningSwarm:
         self._drain = Drain(store, swarm.queues, runtime)
         self._questions = OpenQuestions(store, swarm.queues, say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
-        self._agents = [Part.worker(spec, env, runtime) for spec in parts.agent_specs(swarm, root)]
-        lander = Part.worker(parts.lander_spec(swarm, root), env, runtime)
+        self._agents = [worker_part(spec, env, runtime) for spec in parts.agent_specs(swarm, root)]
+        lander = worker_part(parts.lander_spec(swarm, root), env, runtime)
         self._parts = [*self._services(env), *self._agents, lander]
         self._exited: set[str] = set()  # the names of parts that have not been cleaned up after
         self._other_clones: set[str] = set()

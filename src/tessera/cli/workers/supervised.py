@@ -1,0 +1,49 @@
+"""The main program of each process of `tessera work --processes`.
+
+The first argument is the file for the process's metrics, and the others are those of `tessera`. A deliberate
+exit has its own codes, because a task or a C library can end the process with 0 or 1 too.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import os
+import sys
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from prometheus_client import REGISTRY, write_to_textfile
+
+from tessera.cli.main import main
+from tessera.core import runtime
+from tessera.worker import metrics
+
+ENDED: Final = 110
+FAILED: Final = {111: 1, 112: 2}  # with the command's exit codes
+FROZEN_SECONDS_MAX: Final = 120  # for which C code may keep every other thread from running
+
+
+def _report(file: str, has_metrics: bool) -> None:
+    while True:
+        faulthandler.dump_traceback_later(FROZEN_SECONDS_MAX, exit=True, file=2)  # works without the GIL
+        if has_metrics:
+            with suppress(Exception):  # such as a full disk, or an error in the application's collector
+                write_to_textfile(file, REGISTRY)
+        runtime.real_runtime().sleep(1)
+
+
+def _run(file: str, *arguments: str) -> None:
+    faulthandler.enable()
+    if has_metrics := bool(os.environ.pop("TESSERA_METRICS_PORT", "")):
+        metrics.collect()
+    threading.Thread(target=_report, args=(file, has_metrics), daemon=True).start()
+    try:
+        main(arguments, prog_name="tessera", obj=Path(file).name)
+    except SystemExit as ending:
+        sys.exit(ENDED + ending.code if isinstance(ending.code, int) else ending.code)
+
+
+if __name__ == "__main__":
+    _run(*sys.argv[1:])

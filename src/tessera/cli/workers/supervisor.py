@@ -1,0 +1,96 @@
+"""`tessera work --processes`: run copies of the command, and replace those that crash or get stuck."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from contextlib import suppress
+from typing import Final
+
+from prometheus_client import CollectorRegistry, Counter, Metric, parser
+
+from tessera.cli.workers import supervised
+from tessera.core import runtime, settings, temporary_directories
+from tessera.core.limits import SECOND_US
+from tessera.core.supervised_process import FINISH, Part
+from tessera.worker import metrics, program, reports, shutdown
+
+BACKOFF_SECONDS_MAX: Final = 8.0  # short, because healthy tasks wait while one task keeps crashing workers
+POLL_SECONDS: Final = 0.1
+SILENT_SECONDS_MAX: Final = 30  # a process whose metrics are older than this counts as stuck
+
+
+class Supervisor:
+    """Runs worker processes, each of which keeps its metrics in a file for the supervisor to serve."""
+
+    def __init__(self, count: int, grace: float | None, stdin: bytes) -> None:
+        """Prepare `count` processes, which are killed if they outlast the `grace` period by too much."""
+        self._runtime, self._kill_at_us = runtime.real_runtime(), 0.0
+        self._stop_seconds = (shutdown.APP_GRACE_SECONDS if grace is None else grace) + shutdown.KILL_SECONDS
+        self._directory = temporary_directories.TemporaryDirectory(program.SCRATCH_PREFIX)
+        self._parts = {
+            file: Part(
+                f"worker process {file.name}",
+                (sys.executable, "-P", "-m", supervised.__name__, str(file), *sys.argv[1:]),
+                os.environ,
+                self._runtime,
+                stdin,
+                backoff_seconds_max=BACKOFF_SECONDS_MAX,
+            )
+            for file in (self._directory.path / str(number + 1) for number in range(count))
+        }
+
+    def run(self, *, drain: bool) -> int:
+        """Run the processes until all have ended, and return the command's exit code."""
+        registry, signals = CollectorRegistry(), list[int]()
+        registry.register(self)
+        exits = Counter("tessera_worker_exits", "Worker processes that have exited.", registry=registry)
+        if (port := settings.for_worker(os.environ).metrics_port) is not None:
+            metrics.serve(port, registry, self._problem)
+        for number in (signal.SIGTERM, signal.SIGINT, FINISH):
+            signal.signal(number, lambda number, _: signals.append(number))
+        final_codes = (*supervised.FAILED, supervised.ENDED) if drain else supervised.FAILED
+        with self._directory:
+            while not all(part.has_ended for part in self._parts.values()):
+                while signals:
+                    self._forward(signals.pop(0))
+                for file, part in self._parts.items():
+                    part.start_if_due()
+                    if part.has_exited(reports.log.warning, final_codes):
+                        exits.inc()
+                        file.unlink(missing_ok=True)
+                    if part.code in supervised.FAILED and not self._kill_at_us:
+                        self._forward(signal.SIGTERM)
+                    if 0 < self._kill_at_us < self._runtime.elapsed_us():
+                        part.finish(signal.SIGKILL)
+                self._runtime.sleep(POLL_SECONDS)
+        return max(supervised.FAILED.get(part.code or 0, 0) for part in self._parts.values())
+
+    def collect(self) -> list[Metric]:
+        """Return the metrics of all processes, with the label `process`."""
+        merged: dict[str, Metric] = {}
+        for file in self._parts:
+            with suppress(FileNotFoundError):  # the process is starting
+                is_silent = self._runtime.now_us() / SECOND_US - file.stat().st_mtime > SILENT_SECONDS_MAX
+                for each in parser.text_string_to_metric_families(file.read_text()):
+                    family = merged.setdefault(each.name, Metric(each.name, each.documentation, each.type))
+                    for sample in each.samples:
+                        value = 1 if is_silent and each.name == metrics.STUCK else sample.value
+                        family.add_sample(sample.name, sample.labels | {"process": file.name}, value)
+        return list(merged.values())
+
+    def _problem(self) -> str | None:
+        samples = (
+            each for family in self.collect() if family.name == metrics.STUCK for each in family.samples
+        )
+        return next(
+            (f"worker process {each.labels['process']} is stuck" for each in samples if each.value), None
+        )
+
+    def _forward(self, number: int) -> None:
+        if number != FINISH:
+            number = signal.SIGINT if self._kill_at_us else signal.SIGTERM  # they ignore a second SIGTERM
+            self._kill_at_us = self._kill_at_us or self._runtime.elapsed_us() + self._stop_seconds * SECOND_US
+        for part in self._parts.values():
+            part.finish(number)

@@ -1,0 +1,38 @@
+"""Set up a worker's log output and metrics from `TESSERA_LOG` and `TESSERA_METRICS_PORT`."""
+
+from __future__ import annotations
+
+import logging
+import os
+from contextlib import ExitStack
+
+from tessera.core import runtime, settings
+from tessera.service.request_log import LogFormatter
+
+
+def start() -> None:
+    """Apply the variables that are set, for the rest of the process. Existing log handlers are kept."""
+    if os.environ.get("TESSERA_LOG") and not logging.getLogger("tessera.worker").hasHandlers():
+        log_to_stderr()
+    if (port := settings.for_worker(os.environ).metrics_port) is not None:
+        from tessera.worker import metrics
+
+        metrics.collect()
+        metrics.serve(port)
+
+
+def log_to_stderr() -> ExitStack:
+    """Log to standard error in the format `TESSERA_LOG`. Return a context manager that undoes this.
+
+    The root logger is left to the application. Its records get the same format while it has no handler.
+    """
+    undo, handler = ExitStack(), logging.StreamHandler()
+    handler.setFormatter(LogFormatter(runtime.real_runtime(), settings.for_worker(os.environ).log == "json"))
+    package, worker = logging.getLogger("tessera"), logging.getLogger("tessera.worker")
+    undo.callback(package.removeHandler, handler)
+    undo.callback(worker.setLevel, worker.level)
+    undo.callback(setattr, logging, "lastResort", logging.lastResort)
+    package.addHandler(handler)
+    worker.setLevel(worker.level or package.level or logging.INFO)
+    logging.lastResort = handler
+    return undo
