@@ -342,3 +342,16 @@ def test_threads_and_forks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     asyncio.run(app.serve(drain=True))
     assert (child.exitcode, app.store.counts().queues["default"].done) == (0, 5)
     app.close()
+
+
+def test_crashes_use_no_retries_in_an_existing_queue(store: tessera.Tessera, world: World) -> None:
+    store.define_queue("default", backoff_base_seconds=0)
+    app = App(store)
+    handle = app.task(lambda: 7, name="once", retries=0).enqueue()
+    app.setup()
+    for _ in range(3):
+        assert store.claim("default", "killed")
+        world.pass_seconds(180)
+    work(app)
+
+    assert handle.result() == 7

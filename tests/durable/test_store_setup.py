@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from msgspec import structs
 
 import tessera
 from tessera import App
@@ -67,7 +68,7 @@ def test_what_others_set_is_kept(store: tessera.Tessera, caplog: pytest.LogCaptu
     before = store.define_queue("q", heartbeat_seconds=90, max_attempts=7)
     store.define_limit("q", kind="tick", at_once=9)
     declare(store, shared=4, retries=1).setup()
-    assert store.queues() == [before]
+    assert store.queues() == [structs.replace(before, max_crashes=4)]
 
     other = App(store, queue="other", lease_seconds=50)
     other.task(lambda: None, name="tock", every=5, uses=other.limit("provider", at_once=4))

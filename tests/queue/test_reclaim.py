@@ -72,7 +72,8 @@ def test_limits_and_locks_apply(harness: StoreHarness, world: World, limit: str)
     harness.leased(task_id="t", **needs)
     world.pass_seconds(LAPSE)
     other, last = harness.leased(**needs), harness.enqueue(task_id="u", **needs)
-    refused(harness, "stale_lease", store.reclaim, "t", 1)
+    with pytest.raises(StaleLease):
+        store.reclaim("t", 1)
 
     harness.ok(other)
     lease = store.reclaim("t", 1)

@@ -62,6 +62,7 @@ def a_task(**changes: Any) -> TaskRow:
         requirement=None,
         cancel_at=None,
         uses=None,
+        lapse=None,
         kind="k",
         effect=0,
         worker=None,

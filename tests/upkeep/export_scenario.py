@@ -244,7 +244,7 @@ class Scenario:
 
     def _settings(self) -> None:
         store = self.store
-        store.define_queue("idle", weight=3, lease_seconds=99, paused=True)
+        store.define_queue("idle", weight=3, lease_seconds=99, paused=True, max_crashes=2)
         store.set_instructions("work", "Be brief.")
         store.set_instructions("work", "Test first.", kind="k")
         store.define_limit("work", at_once=9, per_minute=99)

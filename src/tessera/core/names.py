@@ -97,3 +97,4 @@ ENDING_EVENTS: Final = frozenset({"submitted", "dead_lettered", "cancelled"})  #
 
 # The output of a failed result whose cause is that children are dead or cancelled. A requeue includes them.
 FAILED_CHILDREN: Final = {"cause": "failed_children"}
+LAPSED: Final = "lease lapsed"  # the error of an attempt whose lease expired

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -159,17 +158,21 @@ class StoreSetup:
         current: models.QueueConfig | None = self._queues.get(name)
         wanted = {**({} if current else NEW_QUEUE), **self._settings, **more}
         changes: Any = {key: value for key, value in wanted.items() if getattr(current, key, None) != value}
+        has_budget = "max_crashes" in wanted or (current and current.max_crashes)
+        budget: Any = {} if has_budget else {"max_crashes": MAX_CRASHES}
+        if not (changes or budget):
+            return
         try:
-            if changes:
-                self._queues[name] = self._store.define_queue(name, **changes)
-            if "max_crashes" not in wanted and not self._queues[name].max_crashes:
-                changes = {"max_crashes": MAX_CRASHES}
-                with suppress(InvalidRequest):  # an older service
+            try:
+                self._queues[name] = self._store.define_queue(name, **changes | budget)
+            except InvalidRequest:  # an older service has no crash budget
+                budget = {}
+                if changes:
                     self._queues[name] = self._store.define_queue(name, **changes)
         except (Forbidden, ScopeDenied):
             if is_needed:
                 (self._different if current else self._missing).append(
-                    command("queues define", name, **changes)
+                    command("queues define", name, **changes | budget)
                 )
 
     def _define(self, target: Target, settings: Settings, current: Settings | None, is_needed: bool) -> None:

@@ -11,12 +11,11 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.core.limits import RECLAIM_SECONDS_MAX, SECOND_US
+from tessera.core.names import LAPSED
 from tessera.core.runtime import Runtime
 from tessera.queue import failures, tasks, transitions
 from tessera.queue.rows import QueueRow, TaskRow
 from tessera.storage.port import Transaction
-
-LAPSED = "lease lapsed"
 
 
 class Lapse(msgspec.Struct, frozen=True):

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
-from tessera.core.limits import CLAIMS_PER_BATCH_MAX, LARGE_BATCH_MIN, SECOND_US
+from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, LARGE_BATCH_MIN, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.trace_context import carrying, current
 from tessera.library import Tessera
@@ -105,6 +105,7 @@ class WorkerRun:
         self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
         self._is_single = settings.once or settings.claim_once
         self._timer = SharedTimer()
+        self._announcing: asyncio.Task[None] | None = None
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
         results, heartbeats = ResultBatcher(async_store, self._refill), HeartbeatBatcher(async_store)
         self._link = Link(async_store, results, heartbeats, runtime, self._clock, self._timer, on_delay)
@@ -127,6 +128,10 @@ class WorkerRun:
                 self.stop(at_once=True)
                 await self._until_done()
                 raise
+            finally:
+                if self._announcing is not None:
+                    self._announcing.cancel()
+                    await asyncio.wait([self._announcing])
         if self._error is not None:
             raise self._error
         return self._last
@@ -184,8 +189,25 @@ class WorkerRun:
 
     async def _begin(self) -> None:
         await self._sync_clock()
+        if not self._is_single and (seconds := await self._unless_stopped(self._announce())):
+            self._announcing = asyncio.create_task(self._keep_announcing(seconds))
         for slots in self._dispatched:
             self._spawn(self._dispatch(slots))
+
+    async def _announce(self) -> float:
+        """Tell the store that this worker is alive. Return the seconds until that is due again."""
+        settings, slots = self._settings, sum(slots.size for slots in self._dispatched)
+        try:
+            return (
+                await self._async_store.announce_worker(settings.name, settings.queues, slots)
+            ).interval_seconds
+        except TesseraError as error:  # an older service, or an error that the claims will report
+            return RETRY_SECONDS if isinstance(error, TRANSIENT_ERRORS) else ANNOUNCE_SECONDS
+
+    async def _keep_announcing(self, seconds: float) -> None:
+        while True:
+            await asyncio.sleep(seconds)
+            seconds = await self._announce()
 
     async def _dispatch(self, slots: Slots) -> None:
         """Claim tasks whenever some of `slots` are free.

@@ -122,7 +122,7 @@ def test_the_slow_worker_comes_first(ui: UiClient) -> None:
     assert [row[1] for row in rows] == ["tired 9\u00d7 slower", MARKUP, "patient", "steady"]
     assert rows[0][2:8] == ["5", "0", "0.0%", rows[0][5], rows[0][5], "$1.25"]
     assert rows[0][5] in ("17 s", "18 s", "19 s")
-    assert all(row[-1].startswith("idle · last active") for row in rows)
+    assert all(row[-1].startswith("no task · last active") for row in rows)
     assert "tired 9\u00d7 slower" in [row[1] for row in table(ui, "/admin/queues/quick", "Workers")]
 
 

@@ -40,8 +40,20 @@ class Scenario(DataSteps):
         self.handover()
         self.limiting()
         self.waiting()
+        self.reclaiming()
         self.documents()
         self.files()
+
+    def reclaiming(self) -> None:
+        """Lose a lease in an outage, and take it back."""
+        store, settings = self.store, dict(heartbeat_seconds=1, max_crashes=2)
+        self.step("crash budget", lambda: store.define_queue("outage", **settings))
+        self.step("announce", lambda: store.announce_worker("w", ["outage"], 1))
+        self.step("enqueue o1", lambda: store.enqueue(queue="outage", kind="k", brief={}, task_id="o1"))
+        token = self.claim("o1", "outage")
+        self.advance_clock("outage", 3)
+        lease = self.step("reclaim", lambda: store.reclaim("o1", token))
+        self.finish_held("o1", lease["fencing_token"])
 
     def limiting(self) -> None:
         """Run two tasks on a resource with a concurrency limit of one, pausing and unpausing it between

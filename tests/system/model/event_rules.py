@@ -12,7 +12,7 @@ TRANSITIONS = {
     "lease_lapsed": ({"leased"}, {"failing"}),
     "retry_scheduled": ({"failing", "leased"}, {"ready"}),  # leased: its model job was cancelled
     "dead_lettered": ({"failing", "leased", "ready"}, {"dead"}),  # ready: its brief is damaged
-    "released": ({"leased"}, {"ready"}),
+    "released": ({"leased", "failing"}, {"ready"}),
     "split": ({"leased"}, {"waiting"}),
     "parked": ({"leased"}, {"waiting"}),
     "parent_ready": ({"waiting"}, {"ready"}),

@@ -120,6 +120,16 @@ def claim_from_many_queues(fixture: QueueFixture, size: int) -> None:
     assert sorted(fixture.submit(leases)) == queues
 
 
+@case("announce_worker", minimum=1, maximum=limits.QUEUES_PER_CLAIM_MAX, error="queue", slow_from={"d1": 100})
+def announce_on_many_queues(fixture: QueueFixture, size: int) -> None:
+    """A worker can announce itself on as many queues as it can claim from."""
+    queues = fixture.names(size)
+    for queue in queues[: limits.QUEUES_PER_CLAIM_MAX]:
+        fixture.with_queue(queue)
+    fixture.store.announce_worker("announced", queues, 1)
+    assert fixture.store.workers_page().alive == {"announced": True}
+
+
 @case("submit_batch", **SUBMIT)
 def submit_and_repeat(fixture: QueueFixture, size: int) -> None:
     """Each result starts a dependent of its own, and a repeated batch returns the same receipts."""

@@ -9,6 +9,7 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
+from tessera.core.names import LAPSED
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -99,6 +100,10 @@ def failures(store: Tessera, emit: Any, queue: str | None) -> None:
     as_of, groups = store.counts().as_of, store.failures(queue)
     total = sum(group.count for group in groups)
     emit(models.FailureGroups(failures=groups, as_of=as_of, looked=total, next=None))
+    for task in (store.task(group.last_task_id) for group in groups if group.error == LAPSED):
+        options.hint(
+            f"Task {task.task_id} ({task.kind}) lost its last lease: it may crash its worker, or hang."
+        )
     if groups:
         scope = f" --queue {queue}" if queue else ""
         options.hint(

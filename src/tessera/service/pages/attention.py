@@ -180,7 +180,11 @@ class AttentionCache:
             open_questions=await self.open_questions(request, None, questions),
             stalled_queues=sorted(stalled_queues, key=lambda queue: -queue.seconds),
             paused=paused,
-            lapsed_workers=[worker for worker in workers.workers if worker.lapsed_at and not worker.tasks],
+            lapsed_workers=[
+                worker
+                for worker in workers.workers
+                if worker.lapsed_at and not worker.tasks and not (workers.alive or {}).get(worker.worker)
+            ],
             busy_workers=[worker for worker in workers.workers if worker.tasks],
             health=replace(health, queues=covered),
             as_of=failures.as_of,

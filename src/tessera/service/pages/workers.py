@@ -7,6 +7,7 @@ from typing import Final
 from msgspec import Struct
 
 from tessera import models
+from tessera.core.timestamps import rfc3339
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.pages.periods import HOUR, Period, read_table, requested
@@ -29,13 +30,14 @@ class WorkerRow(Struct, frozen=True):
     series: Series | None
     present: models.WorkerView | None
     slow: list[SlowWorker]
+    is_alive: bool | None  # None if the worker does not announce itself
 
 
 class WorkersPage(Handlers):
     """The handler for the table of workers."""
 
     async def show(self, request: PageRequest) -> Response:
-        """Show the workers that hold a task or were active in the selected time range, slow ones first."""
+        """Show the workers that are alive or were active in the selected time range, slow ones first."""
         check_query(request.fields, "beyond", "within", "sort")
         period = requested(request.fields, self._actions.runtime.now_us()).coarse()
         sorting = Sorting(request.fields)
@@ -51,9 +53,12 @@ class WorkersPage(Handlers):
 
         series = {item.name: item for item in found.series if item.name}
         views = {view.worker: view for view in present.workers}
+        now = rfc3339(self._actions.runtime.now_us())
+        working = {name for name, view in views.items() if any(task.expires_at > now for task in view.tasks)}
+        alive = dict.fromkeys(views, False) | (present.alive or {}) | dict.fromkeys(working, True)
         rows = [
-            WorkerRow(name, series.get(name), views.get(name), slow.get(name, []))
-            for name in sorted({*series, *views, *slow})
+            WorkerRow(name, series.get(name), views.get(name), slow.get(name, []), alive.get(name))
+            for name in sorted({*series, *views, *slow, *filter(alive.get, alive)})
             if name > beyond and (present.next is None or name <= present.next)
         ]
         if sorting.column:
@@ -65,6 +70,7 @@ class WorkersPage(Handlers):
             request,
             "workers.html",
             rows=rows,
+            working=len(working),
             present=present,
             found=found,
             high_rate=high_failure_rate(found.series),
