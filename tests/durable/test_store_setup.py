@@ -84,6 +84,65 @@ def test_what_others_set_is_kept(store: tessera.Tessera, caplog: pytest.LogCaptu
     assert "changed by hand. If it is obsolete, run: tessera limits unshare provider" in caplog.text
 
 
+def test_a_limit_changed_by_hand_lasts_until_its_declaration_changes(
+    store: tessera.Tessera, caplog: pytest.LogCaptureFixture
+) -> None:
+    declare(store, shared=8, at_once=4).setup()
+    store.define_shared_limit("provider", at_once=1)
+    store.define_limit("q", kind="tick", at_once=2)
+    for _ in range(2):
+        declare(store, shared=8, at_once=4).setup()
+        assert declared(store) == [("tick", 2), ("provider", 1)]
+    assert "run: tessera limits define --all-queues --resource provider --at-once 8" in caplog.text
+
+    declare(store, shared=9, at_once=4).setup()
+    assert declared(store) == [("tick", 2), ("provider", 9)]
+
+
+def test_an_interrupted_setup_is_not_a_change_by_hand(store: tessera.Tessera) -> None:
+    declare(store, shared=8).setup()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("tessera.durable.targets.define", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            declare(store, shared=2).setup()
+    declare(store, shared=2).setup()
+    assert declared(store) == [("provider", 2)]
+
+
+def test_a_tenant_does_not_replace_a_declared_limit(
+    store: tessera.Tessera, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Only an empty list does, or another limit, with one warning."""
+    app = declare(store, shared=1, name="ask", uses="provider")
+    task, fallback = app.tasks["ask"], app.limit("fallback", at_once=9)
+    app.setup()
+    for tenant in "abc":
+        task.options(uses=f"tenant:{tenant}").options(priority=1).enqueue()
+    assert len(store.claim_batch("q", "w", 9)) == 1
+
+    for uses in ([], fallback, fallback):
+        task.options(uses=uses).enqueue()
+    assert len(store.claim_batch("q", "w", 9)) == 3
+    assert caplog.text.count("drops the limit on provider") == 1
+
+
+def test_children_that_name_their_tenant_take_turns(store: tessera.Tessera) -> None:
+    app, order = App(store), list[str]()
+
+    @app.task(uses=app.limit("provider", at_once=1), priority=0)
+    def child(tenant: str) -> None:
+        order.append(tenant)
+
+    @app.task(priority=1)
+    async def parent(context: tessera.TaskContext, tenant: str, items: int) -> None:
+        await context.map(child.options(uses=f"tenant:{tenant}"), [tenant] * items)
+
+    parent.enqueue("large", 12)
+    parent.enqueue("small", 2)
+    list(iter(app.worker().run_once, None))
+    assert order[:5].count("small") == 2
+
+
 def test_one_tasks_retries_do_not_spread(store: tessera.Tessera) -> None:
     """The other tasks keep the operator's number, to which the queue returns."""
     store.define_queue("q", max_attempts=4, backoff_base_seconds=0)

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from difflib import get_close_matches
+from functools import cache
 from typing import Any, Final, Protocol, TypedDict
 
 from tessera import models
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidRequest
+from tessera.core.limits import RESOURCES_PER_TASK_MAX
 from tessera.core.names import NAME_PATTERN
 from tessera.durable.pauses import ExceptionClasses, Limit
 
@@ -19,6 +22,7 @@ _DURATIONS: Final = {
     "cancel_after": "cancel_after_seconds",
     "unique_for": "unique_seconds",
 }
+_warn_once: Final = cache(logging.getLogger("tessera").warning)
 _SAME_NAMES: Final = ("queue", "task_id", "priority", "title", "effect_class", "depends_on")
 
 
@@ -120,3 +124,17 @@ def spec_fields(options: Mapping[str, Any]) -> dict[str, Any]:
         listed = given if isinstance(given, list | tuple) else [given]
         fields[name] = [item.resource if isinstance(item, Limit) else item for item in listed]
     return fields
+
+
+def keep_limits(where: str, uses: list[str], declared: Sequence[str], limits: Collection[str]) -> list[str]:
+    """Return a call's resources, `uses`, together with the task's `declared` ones that are app `limits`.
+
+    A call that names a limit itself, for example a fallback provider's, replaces them with a warning.
+    """
+    omitted = [name for name in declared if name in limits and name not in uses]
+    if omitted and (any(name in limits for name in uses) or len(uses + omitted) > RESOURCES_PER_TASK_MAX):
+        _warn_once(
+            f"{where}: .options(uses=...) drops the limit on {', '.join(omitted)}. To keep it, list it too."
+        )
+        return uses
+    return uses + omitted

@@ -93,7 +93,12 @@ class StoreSetup:
         """
         names = [*dict.fromkeys([*served, *queues])]
         recorded = targets.read_record(self._store)
-        entries = [Declared(target, self._owner, settings) for target, settings in self._wanted.items()]
+        applied = {
+            entry.target
+            for entry in recorded or ()
+            if entry.is_applied and self._is_mine(entry) and entry.settings == self._wanted.get(entry.target)
+        }
+        entries: list[Declared] = []
         for name in names:
             max_attempts, raised = self._cover_retries(name, recorded or [])
             self._define_queue(name, is_needed=name in served, max_attempts=max_attempts)
@@ -104,12 +109,23 @@ class StoreSetup:
             self._queues.keys() & {*names, *(target.queue for target in known)},
             {target.name for target in known if target.form == SHARED_LIMIT},
         )
-        remaining = self._remove_stale(current, recorded, names)
+        entries += self._remove_stale(current, recorded, names)
         if recorded is not None:  # before the definitions, so that a crash cannot leave one unrecorded
-            targets.write_record(self._store, self._is_mine, entries + remaining)
+            self._record(applied, entries)
         for target, settings in self._wanted.items():
-            if not targets.are_same(current.get(target), settings):
-                self._define(target, settings, current.get(target), target.queue in ("", *served))
+            found = current.get(target)
+            if target in applied and _is_overridden(target, found, recorded or []):
+                log.warning(
+                    "Kept %s, which was changed by hand. To restore the declared limit, run: %s",
+                    target,
+                    targets.define_command(target, settings),
+                )
+            elif targets.are_same(found, settings) or self._define(
+                target, settings, found, target.queue in ("", *served)
+            ):
+                applied.add(target)
+        if recorded is not None:
+            self._record(applied, entries)
         if self._missing:
             raise NotFound(_advice("the store is not set up for this app", self._missing + self._different))
         if self._different:
@@ -175,13 +191,21 @@ class StoreSetup:
                     command("queues define", name, **changes | budget)
                 )
 
-    def _define(self, target: Target, settings: Settings, current: Settings | None, is_needed: bool) -> None:
+    def _define(self, target: Target, settings: Settings, current: Settings | None, is_needed: bool) -> bool:
         has_queue = not target.queue or target.queue in self._queues
         if has_queue and _is_allowed(partial(targets.define, self._store, target, settings, current)):
             if current is not None:
                 log.warning("Changed %s to what the app declares.", target)
-        elif is_needed:
+            return True
+        if is_needed:
             (self._different if current else self._missing).append(targets.define_command(target, settings))
+        return False
+
+    def _record(self, applied: Collection[Target], more: list[Declared]) -> None:
+        entries = [
+            Declared(each, self._owner, wanted, each in applied) for each, wanted in self._wanted.items()
+        ]
+        targets.write_record(self._store, self._is_mine, entries + more)
 
     def _is_mine(self, entry: Declared) -> bool:
         return entry.owner == self._owner or entry.target in self._of_tasks
@@ -214,6 +238,12 @@ class StoreSetup:
                 self._different.append(targets.remove_command(target))
                 remaining += mine
         return remaining
+
+
+def _is_overridden(target: Target, current: Settings | None, recorded: list[Declared]) -> bool:
+    """Return True if `target` is a limit whose `current` settings no app has declared."""
+    declared = [entry.settings for entry in recorded if entry.target == target]
+    return target.form != SCHEDULE and current is not None and current not in declared
 
 
 def _is_allowed(change: Callable[[], object]) -> bool:

@@ -53,6 +53,7 @@ class Declared(msgspec.Struct, frozen=True):
     target: Target
     owner: str
     settings: Settings
+    is_applied: bool = False  # the store has had these settings, so any difference is a later change
 
 
 def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dict[Target, Settings]:

@@ -106,7 +106,8 @@ class Task(Generic[P, R]):
                 depends_on: The ids of up to 100 tasks that must end first.
                 queue: The queue to use instead of the declared one.
                 priority: From -1,000 to 1,000. Higher priorities start first.
-                uses: The limits or resources that the task uses, instead of the declared ones.
+                uses: The limits or resources that the task uses. They replace the declared ones, except that
+                    declared limits from `App.limit` stay unless you name another such limit or pass `[]`.
                 alone: Resources on which the task holds an exclusive lock while it runs.
                 effect_class: The task's allowed side effects, such as "read" or "write-repo".
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
@@ -126,6 +127,9 @@ class Task(Generic[P, R]):
         options.check_names(given, CallOptions.__optional_keys__, where)
         task: Task[P, R] = Task(self._app, declared, {**self._options, **given})
         options.check_request(models.TaskSpec, where, brief={}, **task._fields)
+        if uses := task._fields.get("uses"):
+            limits = self._app._limits
+            task._fields["uses"] = options.keep_limits(where, uses, declared.fields.get("uses", ()), limits)
         if declared.limit and task._fields["queue"] != declared.queue:
             raise ValueError(
                 f"{where}: .options(queue=...) would bypass the task's `at_once` or `per_minute` limit, "
