@@ -55,6 +55,7 @@ test-sqlite: .venv/dev
 
 test-backends: test-sqlite test-tools
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=postgres
+	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=pgbouncer
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
@@ -67,7 +68,7 @@ SUITE ?= conformance
 # How often `make agents` runs each scenario.
 TIMES ?= 1
 
-suite: .venv/dev $(if $(filter edge d1 http-d1,$(BACKEND)),cloudflare)  ## the conformance suite, on BACKEND=store, http, edge, postgres, http-postgres, d1, http-d1
+suite: .venv/dev $(if $(filter edge d1 http-d1,$(BACKEND)),cloudflare) $(filter pgbouncer,$(BACKEND))  ## the conformance suite, on BACKEND=store, http, edge, postgres, pgbouncer, http-postgres, d1, http-d1
 	BACKEND=$(BACKEND) $(BIN)/python -m pytest $(SUITE) -p no:schemathesis --numprocesses $(SUITE_PROCESSES) --dist loadfile
 
 edge: .venv/dev cloudflare  ## the tests of the service, through its Cloudflare Worker

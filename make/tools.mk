@@ -18,7 +18,7 @@ install = $(BIN)/uv pip install --quiet --python $(BIN)/python $(2) -c constrain
 
 ##@ Tools
 
-test-tools: system-programs .venv/axe .venv/mermaid/$(MERMAID_VERSION) typescript agent-programs cloudflare forges  ## install everything that the tests use
+test-tools: system-programs .venv/axe .venv/mermaid/$(MERMAID_VERSION) typescript agent-programs cloudflare forges pgbouncer  ## install everything that the tests use
 
 system-programs:
 	$(REQUIRE) git git-crypt git-lfs ssh-keygen tmux vim nano less cargo cmake bwrap chromium postgresql node npm micromamba
@@ -28,6 +28,8 @@ tmux:
 
 postgres:
 	$(REQUIRE) postgresql
+
+pgbouncer: .venv/pgbouncer/installed
 
 chromium:
 	$(REQUIRE) chromium
@@ -70,7 +72,12 @@ $(BIN)/uv:
 	$(call install,.[dev$(COMMA)docs])
 	touch .venv/docs $@
 
-# Packages from npm and conda-forge
+# Packages from npm, conda-forge and Debian
+
+.venv/pgbouncer/installed: | $(BIN)/uv postgres
+	mkdir -p $(@D)
+	command -v pgbouncer > /dev/null || make/unpack.sh pgbouncer $(@D)
+	touch $@
 
 .venv/axe: make/tools.mk
 	$(REQUIRE) npm
@@ -132,4 +139,4 @@ $(BIN)/uv:
 	npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D)
 	touch $@
 
-.PHONY: test-tools system-programs tmux postgres chromium browser typescript agent-programs cloudflare forges uplot
+.PHONY: test-tools system-programs tmux postgres pgbouncer chromium browser typescript agent-programs cloudflare forges uplot

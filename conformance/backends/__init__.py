@@ -13,6 +13,7 @@ BACKENDS = {
     "http": "conformance.backends.http:backend",
     "edge": "conformance.backends.edge:EdgeBackend",
     "postgres": "conformance.backends.postgres:PostgresBackend",
+    "pgbouncer": "conformance.backends.pgbouncer:PooledBackend",
     "http-postgres": "conformance.backends.postgres:ServedPostgresBackend",
     "d1": "conformance.backends.d1:D1Backend",
     "http-d1": "conformance.backends.d1:ServedD1Backend",

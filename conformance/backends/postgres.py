@@ -26,12 +26,15 @@ class PostgresBackend(StoreBackend):
 
     def __init__(self) -> None:
         self._stack = ExitStack()
-        self._dsn = new_database(self._stack)
+        self._dsn = self._new_store()
         super().__init__()
 
     def close(self) -> None:
         super().close()
         self._stack.close()
+
+    def _new_store(self) -> str:
+        return new_database(self._stack)
 
     def _opened(self) -> Tessera:
         return tessera.open(self._dsn, runtime=self._runtime)

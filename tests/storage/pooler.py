@@ -1,4 +1,4 @@
-"""A minimal PostgreSQL connection pooler, in session or transaction mode, that reports its own process id."""
+"""A minimal PostgreSQL connection pooler, in session mode, that reports its own process id."""
 
 from __future__ import annotations
 
@@ -22,19 +22,15 @@ _PARAMETERS = (
 class Pooler:
     """A pooler for one database, used as a context manager. Clients use no encryption or password.
 
-    While `is_full` is set, new clients are accepted and then kept waiting. In transaction mode, it rotates
-    through `to_lend` server connections.
+    While `is_full` is set, new clients are accepted and then kept waiting.
     """
 
-    def __init__(self, dsn: str, *, by_the_transaction: bool, port: int = 0, pool_size: int = 1) -> None:
+    def __init__(self, dsn: str, *, port: int = 0) -> None:
         self.is_full = self._is_over = False
         self.kept_waiting = threading.Event()
         self._dsn = dsn
         self._connections: list[psycopg.Connection[tuple[object, ...]]] = []
         self._ends: list[socket.socket] = []
-        self._shared = [self._server() for _ in range(pool_size if by_the_transaction else 0)]
-        self._turn = 0
-        self._lent = threading.Lock()
         self._listening = socket.create_server(("127.0.0.1", port))
         self.port: int = self._listening.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
@@ -66,7 +62,7 @@ class Pooler:
             while True:
                 client, _ = self._listening.accept()
                 self._ends.append(client)
-                if self.is_full and not self._shared:
+                if self.is_full:
                     self._keep_waiting(client)
                     continue
                 threading.Thread(target=self._serve, args=(client,), daemon=True).start()
@@ -100,8 +96,7 @@ class Pooler:
     def _serve(self, client: socket.socket) -> None:
         with client, suppress(OSError, EOFError, psycopg.Error):
             _exactly(client, struct.unpack("!I", _exactly(client, 4))[0] - 4)  # skip the startup message
-            server, greeting = self._shared[0] if self._shared else self._server()
-            is_idle = True
+            server, greeting = self._server()
             if self._is_over:  # do not leave a late client waiting
                 self._close()
                 return
@@ -113,15 +108,10 @@ class Pooler:
                     if kind == b"X":
                         return
                     request += message
-                with self._lent:
-                    if self._shared and is_idle:
-                        self._turn += 1
-                        server, _ = self._shared[self._turn % len(self._shared)]
-                    server.sendall(request)
-                    while kind != b"Z":
-                        kind, message = _message(server)
-                        client.sendall(message)
-                    is_idle = message[-1:] == b"I"
+                server.sendall(request)
+                while kind != b"Z":
+                    kind, message = _message(server)
+                    client.sendall(message)
 
 
 def _frame(kind: bytes, body: bytes) -> bytes:

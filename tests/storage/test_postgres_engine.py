@@ -16,8 +16,9 @@ from tessera.core.runtime import Runtime, real_runtime
 from tessera.storage.jobs import Job
 from tessera.storage.port import CommitSummary, LostRace, Transaction
 from tessera.storage.postgres.commit_status import committed
-from tessera.storage.postgres.connection import ENGINE, Dsn
+from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.postgres.notifications import EVERYTHING, decoded, encoded
 from tessera.storage.postgres.workers import Runner

@@ -16,7 +16,8 @@ import tessera
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX, SECOND_US
 from tessera.core.runtime import real_runtime
-from tessera.storage.postgres.connection import Dsn, translate_error
+from tessera.storage.postgres.connection import translate_error
+from tessera.storage.postgres.dsn import Dsn
 from tessera.testing_postgres import Server, on_database
 from tests.service.running import Reply, RunningService
 from tests.storage.pooler import Pooler
@@ -77,7 +78,7 @@ def test_a_url_is_shown_without_its_password(given: str, expected: str) -> None:
 
 def test_an_exhausted_pooler_queues_or_times_out(dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With an exhausted pooler, connected threads serve the queue, and pools with no connection time out."""
-    with Pooler(dsn, by_the_transaction=False) as pooler, tessera.open(pooler.dsn) as store:
+    with Pooler(dsn) as pooler, tessera.open(pooler.dsn) as store:
         store.define_queue("q")
         monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 0.3)
         monkeypatch.setattr("tessera.storage.postgres.workers.DATABASE_WAIT_SECONDS_MAX", 0.5)
@@ -115,7 +116,7 @@ def test_outage_errors_hide_the_database_address(
     with tessera.open(dsn) as store:
         store.define_queue("q")
         key = store.issue_key(scopes=["admin"], effect_classes=["read", "write-internal"]).key
-    with Pooler(dsn, by_the_transaction=False) as pooler:
+    with Pooler(dsn) as pooler:
         node = Node("node", pooler.dsn, tmp_path)
         request.addfinalizer(lambda: node.kill() if node.is_up() else None)
         assert send_request(node, key, *ENQUEUE).status == 201
@@ -126,7 +127,7 @@ def test_outage_errors_hide_the_database_address(
             item.result() for item in [threads.submit(send_request, node, key, *call) for call in given * 8]
         ]
     elapsed = (runtime.elapsed_us() - since) / SECOND_US
-    with Pooler(dsn, by_the_transaction=False, port=pooler.port):
+    with Pooler(dsn, port=pooler.port):
         until = runtime.elapsed_us() + 10 * SECOND_US
         while "listening again" not in node.log.read_text() and runtime.elapsed_us() < until:
             runtime.sleep(POLL_SECONDS)

@@ -12,8 +12,8 @@ import pytest
 
 from tessera.core.runtime import real_runtime
 from tessera.storage.port import CommitSummary
-from tessera.storage.postgres.connection import Dsn
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.notifications import encoded
 

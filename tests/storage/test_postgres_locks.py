@@ -15,8 +15,9 @@ from tessera.core.runtime import real_runtime
 from tessera.queue.models import Claim, Empty, Lease
 from tessera.schedules.claim import claim
 from tessera.storage.jobs import Job
-from tessera.storage.postgres.connection import ENGINE, SESSION, Dsn, connect
+from tessera.storage.postgres.connection import ENGINE, SESSION, connect
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.postgres.workers import Runner, WorkerPool
 from tessera.storage.postgres.writer import Writer

@@ -6,17 +6,15 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.queue.models import Lease
 from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace, Transaction
 from tessera.storage.postgres.array_parameters import arrays_of
-from tessera.storage.postgres.connection import Dsn
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.statements import PendingResult, Pipeline
 from tessera.storage.postgres.writer import Writer
-from tests.storage.pooler import Pooler
 
 
 def test_blobs_larger_than_the_socket_buffer_arrive_intact(store: tessera.Tessera) -> None:
@@ -167,18 +165,3 @@ def test_values_survive_array_encoding(dsn: str) -> None:
         (text, number, None if truth is None else int(truth), None)
         for text, number, truth in zip(texts, numbers, truths, strict=True)
     ]
-
-
-def test_a_transaction_mode_pooler_is_rejected(dsn: str, store: tessera.Tessera) -> None:
-    """A session-mode pooler works, and a transaction-mode pooler is rejected with the setting to change."""
-    with Pooler(dsn, by_the_transaction=False) as pooler, tessera.open(pooler.dsn) as other:
-        assert [queue.name for queue in other.queues()] == ["q"]
-    for pool_size in (1, 2, 5):
-        with (
-            Pooler(dsn, by_the_transaction=True, pool_size=pool_size) as pooler,
-            pytest.raises(Unavailable, match="set pool_mode = session"),
-        ):
-            tessera.open(pooler.dsn)
-    with Pooler(dsn, by_the_transaction=True) as pooler:
-        (advice,) = tessera.doctor(pooler.dsn).advice
-    assert "session mode" in str(advice.do)

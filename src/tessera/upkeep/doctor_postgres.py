@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from tessera.core.limits import OLD_TRANSACTION_SECONDS
 from tessera.core.runtime import Runtime
-from tessera.storage.postgres.connection import POOLER_UNSUPPORTED
 from tessera.storage.postgres.migrate import FINISH_MOVE_HINT, MOVE_IN_PROGRESS
 from tessera.storage.postgres.probe import Facts, probe
 from tessera.storage.postgres.rows import Server
@@ -38,8 +37,6 @@ def diagnose(facts: Facts) -> Diagnosis:
 def _check_reachable(facts: Facts) -> Iterator[Advice]:
     if facts.refusal is not None:
         fix = "start the server, check the URL, or choose another store with --store"
-        if facts.refusal == POOLER_UNSUPPORTED:
-            fix = "switch the pooler to session mode, or connect directly to the database with --store"
         yield Advice("database", "act", facts.refusal, fix)
     else:
         assert facts.server is not None

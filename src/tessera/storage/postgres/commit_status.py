@@ -35,9 +35,9 @@ def committed(database: Database, writer: str, number: int) -> bool:
             with connection:
                 mark = {"writer": writer, "number": number, "at": database.clock.last}
                 with database.disk.bounded(connection):
-                    found = database.prepared["find_mark"].one(connection.execute, mark)
+                    found = connection.run("find_mark", **mark)
             if not connection.warnings:
-                return bool(found.value >= 0)
+                return bool(found >= 0)
         except (TesseraError, psycopg.Error) as error:
             log.info("could not check the outcome of a commit yet: %s", type(error).__name__)
         if database.closing.is_set() or database.runtime.elapsed_us() > until:

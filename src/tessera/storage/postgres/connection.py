@@ -1,9 +1,13 @@
-"""Opens and configures PostgreSQL connections, and maps database errors to Tessera errors."""
+"""Opens and configures PostgreSQL connections, and maps database errors to Tessera errors.
+
+Why: docs/decisions/postgres.md#pooled-connections-keep-no-session-state
+"""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from typing import Any, Final, cast
 
 import msgspec
@@ -11,25 +15,29 @@ import psycopg
 from msgspec.structs import replace
 from psycopg import errors, pq
 from psycopg.abc import RV, PQGen
-from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.conninfo import make_conninfo
 from psycopg.types.numeric import Int8Dumper
 
 from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import (
     CONNECT_SECONDS_MAX,
-    DATABASE_WAIT_SECONDS_MAX,
     IDLE_QUERY_SECONDS_MAX,
     IDLE_WRITE_SECONDS_MAX,
+    IN_TRANSIT_SECONDS_MAX,
     LOCK_SECONDS_MAX,
+    PROBE_SECONDS_MAX,
     QUERY_STATEMENT_SECONDS_MAX,
+    SECOND_US,
+    SILENCE_SECONDS_MAX,
     STATEMENT_SECONDS_MAX,
 )
 from tessera.core.rows import Row
+from tessera.core.runtime import real_runtime
 from tessera.storage import catalogue
 from tessera.storage.catalogue import Statement
 from tessera.storage.port import LostRace
-from tessera.storage.postgres.migrate import PLANS
-from tessera.storage.postgres.redacted import shown
+from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.migrate import ADVISORY_CLASS, PLANS
 from tessera.storage.postgres.rows import Session
 from tessera.storage.sqlite.migrate import UPGRADED
 
@@ -39,7 +47,6 @@ VERSION_LEAST: Final = 150_000
 ENCODING: Final = "UTF8"  # other database encodings cannot store every character
 ENGINE: Final = catalogue.load(("storage/postgres",), catalogue.POSTGRES)
 
-_POOLER_PROBES: Final = 5  # extra queries to detect a transaction-mode pooler
 _POLL_SECONDS: Final = 0.1  # how often a waiting thread checks for a timeout
 _ALWAYS: Final = {
     "lock_timeout": f"{LOCK_SECONDS_MAX * 1_000}",
@@ -63,29 +70,48 @@ READ_SESSION: Final = {
 
 
 class Connection(psycopg.Connection[tuple[Any, ...]]):
-    """A connection that collects server warnings and detects an unresponsive server."""
+    """A connection that applies the store's settings, collects warnings and detects a silent server.
+
+    If it `is_pooled`, every transaction may run in a different server session, which other programs use too.
+    The settings are then applied to each transaction instead of the session.
+    """
+
+    session: Session
 
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
         self.warnings: list[str] = []
         # Called repeatedly while the server is silent, with the seconds elapsed. Raises an error to give up.
-        self.on_silence: Callable[[float], None] = _check_connect_timeout
-        self.process = 0  # the server's backend process id
-        self._was_writable = False
-        self._conninfo = ""
+        self.on_silence = give_up_after(CONNECT_SECONDS_MAX)
+        self.is_pooled = self.in_transaction = self._was_writable = False
         self.add_notice_handler(self._note)
 
-    def wait(self, gen: PQGen[RV], interval: float = _POLL_SECONDS, timeout: float | None = None) -> RV:
-        return super().wait(_watched(gen, interval, self), interval, timeout)
+    def read_session(self, dsn: Dsn) -> Session:
+        """Read the server's version and settings, and find the store that `dsn` names."""
+        wanted: dict[str, object] = {"schema": dsn.schema, "path": dsn.search_path(self.info.options)}
+        return cast(Session, Prepared(ENGINE["session"]).one(psycopg.RawCursor(self).execute, wanted))
 
-    def finish_setup(self, dsn: Dsn, process: int) -> None:
-        """Finish setting up a new connection, and record whether the server accepts writes.
+    def finish_setup(self, dsn: Dsn, session: Session, settings: Mapping[str, str]) -> None:
+        """Detect a pooler, apply `settings`, and record whether the server accepts writes.
 
         From now on, the connect timeout no longer applies: a query may be slow as long as the server is
-        alive.
+        working on it.
         """
-        self.process = process
-        self.on_silence = self.check_alive
+        self.session = session
+        # A pooler reports a process id of its own. It does not reveal its mode.
+        mode = dsn.pool_mode or ("session" if self.info.backend_pid == session.process else "transaction")
+        self.is_pooled = mode == "transaction"
+        self.configuration: dict[str, object] = {
+            "settings": msgspec.json.encode(
+                {"application_name": dsn.application_name, **settings, "search_path": session.search_path}
+            ).decode(),
+            "is_local": self.is_pooled,
+            "session": session.name,
+        }
+        if not self.is_pooled:
+            self.run("configure", **self.configuration)
+        self.on_silence = self._check_alive
+        self._statement_seconds = int(settings["statement_timeout"]) / 1_000 or QUERY_STATEMENT_SECONDS_MAX
         self._was_writable = not self._is_read_only()
         self._conninfo = make_conninfo(
             dsn.conninfo,
@@ -93,22 +119,89 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
             hostaddr=self.info.hostaddr,
             port=self.info.port,
             target_session_attrs="any",
+            connect_timeout=CONNECT_SECONDS_MAX,
         )
 
-    def check_alive(self, seconds: float) -> None:
-        """Raise an error if the server is frozen or unreachable.
+    def scoped(self, sql: str) -> bytes:
+        """Return `sql` with this store's class of advisory locks in place of the default class."""
+        return sql.replace(str(ADVISORY_CLASS), str(self.session.lock_class)).encode()
 
-        `seconds` is how long a query has been waiting. After every ten seconds of waiting, this opens a test
-        connection. A server that is merely slow still responds to the test connection.
-        """
-        if round(seconds / _POLL_SECONDS) % round(DATABASE_WAIT_SECONDS_MAX / _POLL_SECONDS):
-            return
+    def run(self, name: str, /, **params: object) -> Any:
+        """Run one of the engine's own statements, and return its first value, if any."""
+        with self._configured():
+            cursor = psycopg.RawCursor(self).execute(
+                self.scoped(ENGINE[name].text), ENGINE[name].bind(params)
+            )
+            return next(cursor, [None])[0]
+
+    def execute(self, *args: Any, **options: Any) -> psycopg.Cursor[tuple[Any, ...]]:
+        with self._configured():
+            return super().execute(*args, **options)
+
+    @contextmanager
+    def transaction(self, *args: Any, **options: Any) -> Iterator[psycopg.Transaction]:
+        with super().transaction(*args, **options) as transaction:
+            if self.is_pooled:
+                self.run("configure", **self.configuration)
+            yield transaction
+
+    def begin(self) -> None:
+        """Begin a transaction that lasts until the connection is closed."""
+        super().execute(ENGINE["begin"].text)
+        self.run("configure", **self.configuration)
+
+    def _configured(self) -> AbstractContextManager[object]:
+        return self.transaction() if self.is_pooled and not self.in_transaction else nullcontext()
+
+    def wait(self, gen: PQGen[RV], interval: float = _POLL_SECONDS, timeout: float | None = None) -> RV:
         try:
-            psycopg.connect(self._conninfo).close()
+            return super().wait(self._watched(gen), interval, timeout)
+        except psycopg.OperationalError as error:
+            if is_lost(self, error):  # a rollback would wait again
+                self.close()
+            raise
+        finally:
+            self.in_transaction = self.pgconn.transaction_status != pq.TransactionStatus.IDLE
+
+    def _watched(self, gen: PQGen[RV]) -> PQGen[RV]:
+        """Wrap a psycopg I/O generator to call `on_silence` whenever a poll finds no response."""
+        since, ready = None, None
+        while True:
+            try:
+                wanted = next(gen) if ready is None else gen.send(ready)
+            except StopIteration as end:
+                return cast(RV, end.value)
+            ready = yield wanted
+            if ready:
+                since = None
+            elif since is None:
+                since, self._check_at, self._is_lost = _seconds(), _seconds() + SILENCE_SECONDS_MAX, False
+            else:
+                self.on_silence(_seconds() - since)
+
+    def _check_alive(self, seconds: float) -> None:
+        """Raise an error if a request that has waited for `seconds` will get no response.
+
+        Why: docs/decisions/postgres.md#silent-connections-are-checked
+        """
+        if _seconds() < self._check_at:
+            return
+        if self._is_lost:
+            log.warning("a database connection has been silent for %.0f s; replacing it", seconds)
+            raise psycopg.OperationalError(f"the server has not responded for {seconds:.0f} s")
+        self._is_lost = not self._may_respond(seconds)
+        self._check_at = _seconds() + (IN_TRANSIT_SECONDS_MAX if self._is_lost else SILENCE_SECONDS_MAX)
+
+    def _may_respond(self, seconds: float) -> bool:
+        """Ask the server, on a new connection, whether it is still working on this connection's request."""
+        try:
+            with closing(Connection.connect(self._conninfo, autocommit=True)) as probe:
+                probe.session, probe.on_silence = self.session, give_up_after(PROBE_SECONDS_MAX)
+                return bool(probe.run("is_working", session=self.session.name))
         except errors.ConnectionTimeout:
-            raise psycopg.OperationalError(f"the server has not responded for {seconds:.0f} s") from None
-        except psycopg.OperationalError:
-            return  # a rejection shows that the server is alive
+            return False
+        except psycopg.Error:  # the server or the pool may be full, so allow the time that a request can take
+            return seconds < (self._statement_seconds if self.in_transaction else LOCK_SECONDS_MAX)
 
     @property
     def became_read_only(self) -> bool:
@@ -127,36 +220,21 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
             self.warnings.append(str(notice.message_primary))
 
 
-def _watched(gen: PQGen[RV], interval: float, connection: Connection) -> PQGen[RV]:
-    """Wrap a psycopg I/O generator to call `connection.on_silence` while the server is not responding.
-
-    The call is made once per `interval` seconds of silence.
-    """
-    silent, ready = 0.0, None
-    while True:
-        try:
-            wanted = next(gen) if ready is None else gen.send(ready)
-        except StopIteration as end:
-            return cast(RV, end.value)
-        ready = yield wanted
-        if ready:
-            silent = 0.0
-        else:
-            silent += interval
-            connection.on_silence(silent)
+def _seconds() -> float:
+    return real_runtime().elapsed_us() / SECOND_US
 
 
-def _check_connect_timeout(seconds: float) -> None:
-    """Raise an error if a new connection has waited too long for a response.
+def give_up_after(seconds_max: float) -> Callable[[float], None]:
+    """Return a `Connection.on_silence` function with a fixed timeout."""
 
-    This can happen behind a connection pooler that is full: it accepts the client but leaves its queries
-    waiting.
-    """
-    if seconds > CONNECT_SECONDS_MAX:
-        raise psycopg.OperationalError(
-            f"the server accepted the connection but did not respond for {CONNECT_SECONDS_MAX} s; "
-            "a connection pooler may have no connections left"
-        )
+    def on_silence(seconds: float) -> None:
+        if seconds > seconds_max:
+            raise psycopg.OperationalError(
+                f"the server accepted the connection but did not respond for {seconds_max} s; "
+                "a connection pooler may have no connections left"
+            )
+
+    return on_silence
 
 
 class FlagDumper(Int8Dumper):
@@ -178,40 +256,6 @@ class Unreachable(Unavailable):
     """Could not connect to the database."""
 
 
-class Dsn:
-    """A libpq URL with one or more hosts. `shown` is the URL without its password."""
-
-    def __init__(self, url: str) -> None:
-        try:
-            args = conninfo_to_dict(url)
-        except psycopg.Error:
-            args = None
-        if args is None:  # libpq's error message may contain part of the password
-            raise InvalidRequest("invalid PostgreSQL URL: expected postgresql://user@host:port/database")
-        self._secrets = [str(args[name]) for name in ("password", "sslpassword") if args.get(name)]
-        self.shown = shown(url)
-        settings: dict[str, Any] = (
-            {
-                "application_name": "tessera",
-                "connect_timeout": CONNECT_SECONDS_MAX,
-                "keepalives_idle": 30,
-                "keepalives_interval": 5,
-                "keepalives_count": 3,
-                "tcp_user_timeout": 20_000,
-                "target_session_attrs": "read-write",  # with several hosts, choose the primary
-            }
-            | args
-            | {"client_encoding": "utf8"}
-        )
-        self.conninfo = make_conninfo("", **settings)
-
-    def cleaned(self, text: str) -> str:
-        """Return `text` with the URL's passwords redacted."""
-        for secret in self._secrets:
-            text = text.replace(secret, "***")
-        return text
-
-
 def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection, Session]:
     """Open and configure a connection, and return it with its session details.
 
@@ -219,15 +263,15 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
     """
     try:
         connection = Connection.connect(
-            dsn.conninfo, autocommit=True, cursor_factory=psycopg.RawCursor, prepare_threshold=0
+            dsn.conninfo, autocommit=True, cursor_factory=psycopg.RawCursor, prepare_threshold=None
         )
     except psycopg.Error as error:
         raise _unreachable(dsn, error) from None
     try:
-        connection.prepared_max = None
+        connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
         connection.adapters.register_dumper(int, Int8Dumper)  # one type, and so one plan, for all integers
         connection.adapters.register_dumper(bool, FlagDumper)
-        session = _session_of(connection)
+        session = connection.read_session(dsn)
         if session.version < VERSION_LEAST:
             raise Unavailable(
                 f"PostgreSQL 15 or newer is required, but the server is version {session.version // 10_000}",
@@ -239,36 +283,16 @@ def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection
                 "create a database with createdb -E UTF8 -T template0",
                 definite=True,
             )
-        if session.commits == "off":  # results would not survive a power cut
-            settings = {"synchronous_commit": "on", **settings}
-        connection.execute(ENGINE["configure"].text, [msgspec.json.encode(settings).decode()], prepare=False)
-        connection.execute(ENGINE["attend"].text, prepare=False)
-        connection.finish_setup(dsn, session.process)
+        connection.finish_setup(dsn, session, settings)
     except psycopg.Error as error:
         connection.close()
-        if error.sqlstate is None:
+        if error.sqlstate is None or isinstance(error, errors.ProtocolViolation):  # a pooler's own error
             raise _unreachable(dsn, error) from None
         raise translate_error(error) from error
     except TesseraError:
         connection.close()
         raise
     return connection, session
-
-
-def _session_of(connection: Connection) -> Session:
-    """Read the server's version, settings and session name from a new connection.
-
-    Raises `Unavailable` if repeated queries reach different server sessions. That reveals a pooler in
-    transaction mode, which would mix up its clients' settings, prepared statements and locks.
-    """
-    sql = ENGINE["session"].text
-    rows = [connection.execute(sql, prepare=False).fetchone()]
-    session = Session(*(rows[0] or ()))
-    if connection.info.backend_pid != session.process:
-        rows += [connection.execute(sql, prepare=False).fetchone() for _ in range(_POOLER_PROBES)]
-        if len(set(rows)) > 1:
-            raise Unavailable(POOLER_UNSUPPORTED, definite=True)
-    return session
 
 
 # libpq gives a failed connection no error code.
@@ -280,6 +304,7 @@ _REJECTIONS: Final = (
     "permission denied",
     "pg_hba.conf",
     "certificate",
+    "unsupported startup parameter",
 )
 
 
@@ -322,13 +347,12 @@ _CONFLICTS = (
     errors.UniqueViolation,
     errors.DivisionByZero,
 )
-POOLER_UNSUPPORTED: Final = (
-    "a connection pooler in transaction mode is not supported: set pool_mode = session, or connect to the "
-    "database directly"
+_SHARED_SESSION: Final = (
+    "a connection pooler is sharing sessions: set pool_mode=transaction in the store's URL"
 )
 _MESSAGES: dict[type[Exception], str] = {
-    errors.DuplicatePreparedStatement: POOLER_UNSUPPORTED,
-    errors.InvalidSqlStatementName: POOLER_UNSUPPORTED,
+    errors.DuplicatePreparedStatement: _SHARED_SESSION,
+    errors.InvalidSqlStatementName: _SHARED_SESSION,
     errors.LockNotAvailable: f"timed out on a row lock after {LOCK_SECONDS_MAX} seconds; try again",
     errors.QueryCanceled: "the database took too long; try again",
     errors.FeatureNotSupported: UPGRADED,  # a prepared statement's result columns changed
@@ -396,9 +420,6 @@ class Prepared:
     def one(self, execute: Execute, params: dict[str, object]) -> Any:
         row = execute(self.text, self.bind(params)).fetchone()
         return None if row is None else self.make(row)
-
-    def run(self, execute: Execute, params: dict[str, object]) -> None:
-        execute(self.text, self.bind(params))
 
 
 def _maker(row: type[Row] | None) -> Callable[[Sequence[Any]], Any]:

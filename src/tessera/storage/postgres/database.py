@@ -9,13 +9,13 @@ from functools import cache
 
 import psycopg
 
-from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
 from tessera.storage import catalogue, hints
 from tessera.storage.catalogue import Statement
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import CommitSummary
-from tessera.storage.postgres.connection import ENGINE, POOLER_UNSUPPORTED, Connection, Dsn, Prepared, connect
+from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, connect
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.durability import Disk
 from tessera.storage.postgres.rows import Session
 from tessera.storage.remote_clock import Clock
@@ -66,27 +66,7 @@ class Database:
         self.watch: Callable[[CommitSummary], None] | None = None
         self._spare: list[tuple[Connection, Session]] = [connect(dsn)]
         self.node = self._spare[0][1].name  # identifies this process's own notifications
-        self._check_pooler()
-
-    def _check_pooler(self) -> None:
-        """Raise `Unavailable` if a connection pooler makes clients share one server session.
-
-        A pooler in transaction mode does this, which mixes up the clients' settings, prepared statements and
-        subscriptions. The check opens a second connection and compares the two sessions.
-        """
-        connection, session = self._spare[0]
-        if connection.info.backend_pid == session.process:
-            return
-        try:
-            other, its_session = connect(self.dsn)
-            other.close()
-            if its_session.name == session.name:
-                # the server session outlives this client
-                connection.execute("select pg_advisory_unlock_all()")
-                raise Unavailable(POOLER_UNSUPPORTED, definite=True)
-        except Unavailable:
-            self.close()
-            raise
+        self.channel = self._spare[0][1].channel
 
     @contextmanager
     def plain(self) -> Iterator[Connection]:
@@ -95,9 +75,9 @@ class Database:
         Use it only during startup: it borrows the first connection that this object opened.
         """
         connection = self._spare[0][0]
-        connection.cursor_factory, connection.prepare_threshold = psycopg.Cursor, None
+        connection.cursor_factory = psycopg.Cursor
         yield connection
-        connection.cursor_factory, connection.prepare_threshold = psycopg.RawCursor, 0
+        connection.cursor_factory = psycopg.RawCursor
 
     def read_clock(self) -> None:
         """Synchronize this process's clock with the database server's current time."""

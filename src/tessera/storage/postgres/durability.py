@@ -21,7 +21,8 @@ import psycopg
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import CLOSING_DISK_SECONDS_MAX, CONNECT_SECONDS_MAX, DATABASE_WAIT_SECONDS_MAX
-from tessera.storage.postgres.connection import ENGINE, Connection, Dsn, Prepared, UnknownOutcome, connect
+from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, UnknownOutcome, connect
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.rows import Opening, Reached
 from tessera.storage.postgres.statements import PendingResult, Pipeline
 
@@ -139,6 +140,8 @@ class Disk:
             elif silent >= (min(patience, CLOSING_DISK_SECONDS_MAX) if self._closing.is_set() else patience):
                 ended_at = silent
                 self._end_wait(connection)
+            else:
+                usual(silent)
 
         connection.on_silence = on_silence
         try:
@@ -154,7 +157,7 @@ class Disk:
         try:
             connection, _ = connect(self._dsn)
             with connection:
-                connection.execute(ENGINE["end_wait"].text, [waiting.process])
+                connection.run("end_wait", session=waiting.session.name)
         except (TesseraError, psycopg.Error) as error:
             raise psycopg.OperationalError(
                 "the commit's outcome is unknown: no standby confirmed it in time, and cancelling the wait "

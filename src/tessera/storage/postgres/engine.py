@@ -13,11 +13,12 @@ from tessera.core.limits import LARGE_BATCH_MIN
 from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
 from tessera.storage.port import CommitSummary, StoreStarting, Verb
-from tessera.storage.postgres.connection import Dsn, Unreachable, may_be_starting, translate_error
+from tessera.storage.postgres.connection import Unreachable, may_be_starting, translate_error
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
-from tessera.storage.postgres.migrate import migrate
 from tessera.storage.postgres.readers import Readers
+from tessera.storage.postgres.schemas import set_up
 from tessera.storage.postgres.workers import WorkerPool
 from tessera.storage.remote_engine import Deliver, RemoteEngine, RemoteLoopEngine
 
@@ -26,7 +27,7 @@ def _opened(url: str, runtime: Runtime) -> Database:
     database = Database(Dsn(url), runtime)
     try:
         with database.plain() as connection:
-            migrate(connection, runtime)
+            set_up(connection, database.dsn, runtime)
         database.read_clock()
     except BaseException as error:
         database.close()

@@ -16,11 +16,12 @@ from collections.abc import Callable
 import psycopg
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import IDLE_WRITE_SECONDS_MAX, LISTEN_SECONDS, SECOND_US
+from tessera.core.limits import IDLE_WRITE_SECONDS_MAX, LISTEN_SECONDS, POOLED_POLL_SECONDS, SECOND_US
 from tessera.storage.port import CommitSummary
 from tessera.storage.postgres.connection import Connection, connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.notifications import EVERYTHING, decoded
+from tessera.storage.postgres.statements import Pipeline
 
 log = logging.getLogger("tessera.storage")
 
@@ -29,14 +30,14 @@ class Listener:
     """A thread that passes commit notifications to a callback.
 
     If it may have missed a notification, it passes `EVERYTHING`, which means that any data may have changed.
-    It also passes `EVERYTHING` after a few seconds without notifications. This is a fallback for a
-    transaction-mode pooler, which delivers no notifications.
+    It also passes `EVERYTHING` after a few seconds without notifications. Behind a connection pooler, which
+    delivers no notifications, it polls the event log instead.
     """
 
     def __init__(self, database: Database, callback: Callable[[CommitSummary], None]) -> None:
         self._database = database
         self._callback = callback
-        self._next_check = 0
+        self._next_check = self._report_at = self._log_end = 0
         self._ends, self._end = os.pipe()
         self._thread = threading.Thread(target=self._listen_forever, name="tessera-listen", daemon=True)
         self._thread.start()
@@ -54,12 +55,13 @@ class Listener:
             try:
                 connection, _ = connect(self._database.dsn)
                 with connection:
-                    connection.execute("listen tessera")
-                    self._database.prepared["sweep_marks"].run(connection.execute, {})
+                    if not connection.is_pooled:
+                        connection.execute(f"listen {self._database.channel}")
+                    connection.run("sweep_marks")
                     log.info("listening again" if outage_logged else "listening")
                     outage_logged = False
                     self._callback(EVERYTHING)
-                    while self._wait(connection):
+                    while self._poll(connection) if connection.is_pooled else self._wait(connection):
                         self._check_stalled(connection)
                         if connection.became_read_only:
                             raise psycopg.OperationalError(
@@ -90,15 +92,25 @@ class Listener:
                 self._callback(news)
         return True
 
+    def _poll(self, connection: Connection) -> bool:
+        """Report any new events, then pause. Return False when the listener is closing."""
+        before, self._log_end = (
+            self._log_end,
+            Pipeline(connection).run(self._database.prepared["log_end"]).only().value,
+        )
+        connection.pgconn.exit_pipeline_mode()
+        if self._log_end != before or self._database.runtime.elapsed_us() >= self._report_at:
+            self._report_at = self._database.runtime.elapsed_us() + LISTEN_SECONDS * SECOND_US
+            self._callback(EVERYTHING)
+        return not self._ended(POOLED_POLL_SECONDS)
+
     def _check_stalled(self, connection: Connection) -> None:
         """Every few seconds, terminate other nodes' stalled transactions. This also tests the connection."""
         now = self._database.runtime.elapsed_us()
         if now < self._next_check:
             return
         self._next_check = now + LISTEN_SECONDS * SECOND_US
-        silent: dict[str, object] = {"seconds": IDLE_WRITE_SECONDS_MAX}
-        ended = self._database.prepared["end_silent"].one(connection.execute, silent).value
-        if ended:
+        if ended := connection.run("end_silent", seconds=IDLE_WRITE_SECONDS_MAX):
             log.warning("terminated %d transactions of unresponsive nodes", ended)
 
     def _ended(self, seconds: float) -> bool:

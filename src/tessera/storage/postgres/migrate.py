@@ -21,9 +21,8 @@ from tessera.storage.sqlite.migrate import Migration
 
 SCHEMA = migrate_files.SCHEMA.with_name("schema_postgres.sql")
 MIGRATIONS = migrate_files.MIGRATIONS / "postgres"
-ADVISORY_CLASS: Final = 0x54455353  # "TESS": the class of the store's advisory locks
+ADVISORY_CLASS: Final = 0x54455353  # "TESS": the default class of a store's advisory locks
 MIGRATING: Final = 1  # the lock for schema changes
-MOVING: Final = 3  # the lock for moving a store; 2 is for the event log, 4 for topics
 # Planner settings for write connections. They keep the plans that the statements were written for, whatever
 # the statistics say: joins in written order, index scans, and one generic plan per statement.
 PLANS: Final[dict[str, str]] = {
@@ -43,7 +42,12 @@ _EARLIER = ("queue", "blobs", "feeds", "parks")  # the SQLite migrations that it
 
 
 def migrate(
-    connection: psycopg.Connection[Any], runtime: Runtime, directory: Path = MIGRATIONS, *, whole: bool = True
+    connection: psycopg.Connection[Any],
+    runtime: Runtime,
+    directory: Path = MIGRATIONS,
+    *,
+    whole: bool = True,
+    lock_class: int = ADVISORY_CLASS,
 ) -> None:
     """Create or upgrade the schema. The connection must not be in a transaction.
 
@@ -57,12 +61,14 @@ def migrate(
             if whole and is_part(connection):
                 raise Unavailable(f"{MOVE_IN_PROGRESS}: {FINISH_MOVE_HINT}", definite=True)
             return
-        connection.execute("select pg_advisory_xact_lock(%s::int4, %s::int4)", (ADVISORY_CLASS, MIGRATING))
+        connection.execute("select pg_advisory_xact_lock(%s::int4, %s::int4)", (lock_class, MIGRATING))
         # Later results wait for a synchronous commit, which covers this one too.
         connection.execute("set local synchronous_commit = local")
         version = version_of(connection)  # another node may have migrated while we waited
         if version is None:
             _require_empty(connection)
+            if lock_class != ADVISORY_CLASS:  # a marker for the statement `session`
+                connection.execute("create domain own_locks as boolean")
         _upgrade(connection, runtime, known, version)
 
 
@@ -99,7 +105,8 @@ def _require_empty(connection: psycopg.Connection[Any]) -> None:
         )
     if _tables(connection):
         raise Unavailable(
-            "this database contains other tables and no Tessera store: create a dedicated database",
+            "this schema contains other tables and no Tessera store: name an unused schema in the URL, as in "
+            "postgresql://host/database?schema=tessera, or create a dedicated database",
             definite=True,
         )
 

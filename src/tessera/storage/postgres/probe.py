@@ -9,8 +9,8 @@ from msgspec import Struct
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import Runtime
 from tessera.storage.port import Verb
-from tessera.storage.postgres.connection import Dsn
 from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.migrate import is_part, migrations, version_of
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.rows import Server

@@ -98,6 +98,8 @@ class Readers:
                 return self._run_query(pipeline, query, args)
             except psycopg.Error as error:
                 lost = pipeline is not None and is_lost(pipeline.connection, error)
+                if lost:  # the others are probably lost too, and each could take seconds to show it
+                    self._close_idle()
                 losses += lost  # always retry the first loss, even after the deadline
                 if not lost or not self._pause_for_retry(until, losses == 1):
                     log.log(logging.WARNING, "query failed: %s", type(error).__name__)
@@ -117,6 +119,10 @@ class Readers:
             self._changed.wait_for(
                 lambda: self._slots + len(self._open) == READERS_MAX, timeout=LOOK_SECONDS_MAX
             )
+            self._close_idle()
+
+    def _close_idle(self) -> None:
+        with self._changed:
             while self._open:
                 self._open.pop().connection.close()
                 self._slots += 1

@@ -10,15 +10,16 @@ __all__ = ["Opening", "Reached", "Scalar", "Server", "Session", "Text"]
 class Session(Row, frozen=True):
     """A connection's server-side session: its name, and the server's version and settings."""
 
-    name: str  # unique per connection
+    name: str  # unique per client connection, even in a pool
+    process: int  # the id of the server's backend process
     version: int
-    commits: str  # the `synchronous_commit` setting
     encoding: str  # the database's encoding
-
-    @property
-    def process(self) -> int:
-        """The id of the server's backend process."""
-        return int(self.name.partition(":")[0])
+    search_path: str
+    missing_schema: str | None  # the schema that the user asked for, if it does not exist
+    has_store: bool
+    default_store: str | None  # the role's default schema, if it contains a store
+    lock_class: int  # the first key of the store's advisory locks
+    channel: str  # for the store's notifications
 
 
 class Reached(Row, frozen=True):

@@ -24,10 +24,11 @@ from psycopg.pq import ExecStatus
 from psycopg.pq.abc import PGresult
 
 from tessera.core.errors import Unavailable
-from tessera.storage.postgres.connection import Connection, Prepared
+from tessera.storage.postgres.connection import ENGINE, Connection, Prepared
 from tessera.storage.sqlite.migrate import UPGRADED
 
 _GOOD = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
+_CONFIGURE = Prepared(ENGINE["configure"])
 
 
 class PendingResult:
@@ -59,16 +60,38 @@ class Pipeline:
         # Pending results, and the names of statements that are being prepared.
         self._expected: list[PendingResult | str] = []
         self._sent = 0  # how many of these have been sent
+        self._is_configured = False  # in a pool: the next statement's transaction has its settings
 
     def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
+        if self.connection.is_pooled:
+            return self._enqueue_pooled(statement, params)
         name = statement.name.encode()
         if statement.name not in self._prepared:
             self._prepared.add(statement.name)
-            self._commands.append(partial(self._pg.send_prepare, name, statement.text.encode()))
+            self._commands.append(
+                partial(self._pg.send_prepare, name, self.connection.scoped(statement.text))
+            )
             self._expected.append(statement.name)
         values, formats = _encoded(params)
-        self._commands.append(partial(self._pg.send_query_prepared, name, values, formats))
+        return self._expect(statement, partial(self._pg.send_query_prepared, name, values, formats))
+
+    def _enqueue_pooled(self, statement: Prepared, params: tuple[object, ...]) -> PendingResult:
+        """Queue an unprepared statement. The first one in each transaction is preceded by the settings.
+
+        Statements outside `begin` and `commit` share an implicit transaction until the round trip ends.
+        """
+        values, formats = _encoded(params)
+        if statement.name in ("begin", "begin_snapshot", "commit", "rollback"):
+            self._is_configured = False
+        elif not self._is_configured:
+            self._is_configured = True
+            self._enqueue_pooled(_CONFIGURE, _CONFIGURE.bind(self.connection.configuration))
+        sql = self.connection.scoped(statement.text)
+        return self._expect(statement, partial(self._pg.send_query_params, sql, values, None, formats))
+
+    def _expect(self, statement: Prepared, command: Callable[[], None]) -> PendingResult:
+        self._commands.append(command)
         queued = PendingResult(statement)
         self._expected.append(queued)
         return queued
@@ -100,6 +123,7 @@ class Pipeline:
             raise
         finally:
             self._commands.clear()
+        self._is_configured &= self.connection.in_transaction
         error: Exception | None = None
         for entry, results in zip(expected, found, strict=False):
             error = self._take(entry, results[-1], error)
@@ -113,6 +137,7 @@ class Pipeline:
         """Drop the unsent statements, and discard the results of the statements already sent."""
         self._prepared -= {entry for entry in self._expected[self._sent :] if isinstance(entry, str)}
         del self._expected[self._sent :]
+        self._is_configured = False
         self._commands.clear()
         if not self.connection.closed:
             with suppress(psycopg.Error):

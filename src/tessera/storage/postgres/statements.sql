@@ -1,16 +1,37 @@
 -- name: session
 -- row: Session
--- This connection's unique name, and the server settings that a store depends on.
-select pg_backend_pid() || ':' || (extract(epoch from backend_start) * 1000000)::bigint as name,
-  current_setting('server_version_num')::bigint as version, current_setting('synchronous_commit') as commits,
-  current_setting('server_encoding') as encoding
-from pg_stat_activity where pid = pg_backend_pid();
+-- A unique name for this connection, the server settings that a store depends on, and where the store is.
+-- It leaves the session unchanged. A store outside `public` has its own locks and channel, unless it was
+-- created without the `own_locks` marker, by a version whose nodes may still be running.
+with original as materialized (select current_schema()::text as schema),
+path as materialized (
+  select schema as original, set_config('search_path', coalesce(:path::text, current_setting('search_path')), true) as value,
+    (parse_ident(substring(:path::text from '^\s*("[^"$][^"]*"|[A-Za-z_][\w$]*)\s*(?:,|$)')))[1] as wanted
+  from original),
+place as materialized (select *, coalesce(:schema::text, current_schema(), 'public') as schema from path),
+stores as (
+  select n.nspname::text as schema,
+    exists (select from pg_type t where t.typname = 'own_locks' and t.typnamespace = n.oid) as own_locks
+  from pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relname = 'count_slots')
+select pg_backend_pid() || ':' || gen_random_uuid() as name, pg_backend_pid() as process,
+  current_setting('server_version_num')::bigint as version, current_setting('server_encoding') as encoding,
+  p.value as search_path, nullif(p.wanted, current_schema()) as missing_schema, s.schema is not null as has_store,
+  (select schema from stores where schema = p.original) as default_store,
+  coalesce(own.class, 1413829459) as lock_class, concat('tessera', own.class) as channel
+from place p left join stores s using (schema)
+left join lateral (select hashtext(p.schema) & 2147483647 as class) own on p.schema <> 'public' and s.own_locks is not false;
 
--- name: attend
--- row: Text
--- Take the shared lock that every Tessera connection holds. It identifies them whatever their application
--- name.
-select pg_advisory_lock_shared(1413829459, 5)::text as value;
+-- name: is_working
+-- row: Scalar
+-- 1 if the server is working for the named connection. 0 if it is waiting for that client, or does not know it.
+select count(*) as value from pg_stat_activity a
+where a.wait_event_type is distinct from 'Client' and a.pid in (select l.pid from pg_locks l where l.locktype = 'advisory' and l.objsubid = 1
+  and (l.classid::bigint << 32 | l.objid::bigint) = hashtextextended(:session::text, 0));
+
+-- name: log_end
+-- row: Scalar
+-- The sequence number of the latest event. `others_here` looks for the comment.
+/* tessera 1413829459 */ select coalesce(max(seq), 0) as value from events;
 
 -- name: opening
 -- row: Opening
@@ -61,8 +82,8 @@ select t.serial as value from tasks t where t.serial = any (array(
 -- name: lock_claim_keys
 -- row: Scalar
 -- Serialize claims that share an idempotency key, so that a duplicate on any node waits for the first one's
--- lease.
-select count(pg_advisory_xact_lock(hashtextextended(k.key, 6072341834281181))) as value
+-- lease. The hash's seed includes the store's lock class.
+select count(pg_advisory_xact_lock(hashtextextended(k.key, 6072340420451722 + 1413829459))) as value
 from (select value as key from json_array_elements_text(:keys::json) order by value) k;
 
 -- name: lock_requeues
@@ -109,7 +130,9 @@ select (pg_current_wal_insert_lsn() - '0/0')::bigint as written,
 -- name: end_wait
 -- row: Text
 -- Cancel another connection's wait.
-select pg_cancel_backend(:process::int)::text as value;
+select pg_cancel_backend(holder.pid)::text as value
+from (select l.pid from pg_locks l where l.locktype = 'advisory' and l.objsubid = 1
+  and (l.classid::bigint << 32 | l.objid::bigint) = hashtextextended(:session::text, 0)) holder;
 
 -- name: find_mark
 -- row: Scalar
@@ -132,14 +155,21 @@ returning set_config('synchronous_commit', 'local', true) as value;
 -- Lock the event log until this transaction ends, so that events become visible in sequence order.
 select pg_advisory_xact_lock(1413829459, 2)::text as value;
 
+-- name: try_lock_move
+-- row: Scalar
+-- Try to take the lock of `tessera migrate-store`, for the session or only for the transaction. 1 on success.
+select (case when :is_local::bigint = 1 then pg_try_advisory_xact_lock(1413829459, 3)
+  else pg_try_advisory_lock(1413829459, 3) end)::int::bigint as value;
+
 -- name: others_here
 -- row: Scalar
--- Count other Tessera connections, except those with application name `but`. Older versions do not take the
--- `attend` lock and are recognized by their application name.
+-- Count this store's other connections, except those with application name `but`. Older versions do not hold
+-- the lock that `configure` takes, and are recognized by their application name. Pooled nodes are recognized by a recent poll.
 select count(*) as value from pg_stat_activity a
-where a.datname = current_database() and a.pid <> pg_backend_pid() and a.application_name <> :but::text
-  and (a.application_name like 'tessera%' or a.pid in (
-    select l.pid from pg_locks l where l.locktype = 'advisory' and l.classid = 1413829459 and l.objid = 5 and l.granted));
+where a.datname = current_database() and a.pid <> pg_backend_pid() and a.application_name is distinct from :but::text
+  and coalesce((select bool_or(l.classid = 1413829459) from pg_locks l
+    where l.pid = a.pid and l.locktype = 'advisory' and l.objid = 5 and l.granted), a.application_name like 'tessera%'
+    or (a.query like '/* tessera 1413829459 */%' and a.state_change > clock_timestamp() - interval '1 second'));
 
 -- name: end_silent
 -- row: Scalar
@@ -149,22 +179,29 @@ select count(pg_terminate_backend(a.pid)) as value from pg_stat_activity a
 where a.datname = current_database() and a.usename = current_user
   and a.pid <> pg_backend_pid() and a.state = 'active' and a.wait_event = 'ClientRead' and a.xact_start is not null
   and clock_timestamp() - a.state_change > make_interval(secs => :seconds::bigint)
-  and (a.application_name = current_setting('application_name') or a.pid in (
+  and (a.application_name = 'tessera' or a.pid in (
     select l.pid from pg_locks l where l.locktype = 'advisory' and l.classid = 1413829459 and l.objid = 5 and l.granted));
 
 -- name: notify
 -- row: Text
--- Notify the listeners on this database when the transaction commits.
-select pg_notify('tessera', :news)::text as value;
+-- Notify the store's listeners when the transaction commits.
+select pg_notify(:channel, :news)::text as value;
 
 -- name: configure
 -- row: Text
--- Apply connection settings, given as a JSON object.
-select string_agg(set_config(key, value, false), ' ') as value from json_each_text(:settings::json);
+-- Apply settings, given as a JSON object, to the session or only to the transaction, and make commits durable.
+-- Also take two shared locks, by which others find the store's connections and this particular one.
+select concat(
+  (select count(set_config(key, value, :is_local::bigint = 1)) from json_each_text(:settings::json)),
+  case when current_setting('synchronous_commit') = 'off' then set_config('synchronous_commit', 'on', :is_local::bigint = 1) end,
+  case when :is_local::bigint = 1
+  then concat(pg_advisory_xact_lock_shared(1413829459, 5), pg_advisory_xact_lock_shared(hashtextextended(:session::text, 0)))
+  else concat(pg_advisory_lock_shared(1413829459, 5), pg_advisory_lock_shared(hashtextextended(:session::text, 0))) end
+) as value;
 
 -- name: begin
 -- Begin a write transaction, in which each statement sees the latest committed data.
-begin;
+begin isolation level read committed;
 
 -- name: commit
 -- Commit the transaction.

@@ -5,7 +5,7 @@ The target is marked as incomplete until the copy ends. Tessera refuses to open 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from typing import Any, Final
 
@@ -15,10 +15,12 @@ from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
 from tessera.storage import catalogue
 from tessera.storage.port import Verb
-from tessera.storage.postgres.connection import ENGINE, Dsn, Prepared, connect, translate_error
+from tessera.storage.postgres.connection import connect, translate_error
 from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.migrate import ADVISORY_CLASS, MOVING, migrate
+from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.other_nodes import IN_USE, require
 from tessera.storage.postgres.readers import Readers
+from tessera.storage.postgres.schemas import set_up
 from tessera.storage.transfer_tables import (
     DERIVED,
     MARK,
@@ -32,8 +34,6 @@ from tessera.storage.transfer_tables import (
 )
 
 _APPLICATION_NAME: Final = "tessera migrate-store"
-_POLLS_MAX: Final = 20
-_POLL_SECONDS: Final = 0.1
 _SESSION: Final = {
     "application_name": _APPLICATION_NAME,
     "statement_timeout": "0",
@@ -66,17 +66,9 @@ def translate_errors() -> Iterator[None]:
     try:
         yield
     except psycopg.errors.LockNotAvailable as error:
-        raise _in_use() from error
+        raise Unavailable(IN_USE, definite=True) from error
     except psycopg.Error as error:
         raise translate_error(error) from error
-
-
-def _in_use() -> Unavailable:
-    return Unavailable(
-        "the database is in use, but this command needs exclusive access: first stop every node "
-        "(Tessera service or worker) that is connected to it",
-        definite=True,
-    )
 
 
 class _Endpoint(BaseEndpoint):
@@ -89,11 +81,12 @@ class _Endpoint(BaseEndpoint):
         self._dsn = Dsn(url)
         self.shown = self._dsn.shown
         self.connection, _ = connect(self._dsn, _SESSION)
-        self.connection.cursor_factory, self.connection.prepare_threshold = psycopg.Cursor, None
+        self.connection.cursor_factory = psycopg.Cursor
+        self._lock_holder = self.connection
         try:
             with translate_errors():
                 self._take_database()
-                migrate(self.connection, runtime, whole=False)
+                set_up(self.connection, self._dsn, runtime, whole=False)
         except BaseException:
             self.close()
             raise
@@ -112,32 +105,22 @@ class _Endpoint(BaseEndpoint):
 
     def close(self) -> None:
         self.connection.close()
+        self._lock_holder.close()
 
     def _take_database(self) -> None:
         """Take the advisory lock that gives `tessera migrate-store` exclusive use of the database.
 
         Raises `Unavailable` if the lock is taken, or if another Tessera process is connected.
         """
-        lock = "select pg_try_advisory_lock(%s::int4, %s::int4)"
-        if not self._becomes_true(lambda: self._scalar(lock, ADVISORY_CLASS, MOVING)):
-            raise Unavailable(
-                "another process is moving this store with `tessera migrate-store`: wait for it to finish",
-                definite=True,
-            )
-        others, execute = Prepared(ENGINE["others_here"]), psycopg.RawCursor(self.connection).execute
-        if not self._becomes_true(lambda: not others.one(execute, {"but": _APPLICATION_NAME}).value):
-            raise _in_use()
-
-    def _becomes_true(self, condition: Callable[[], bool]) -> bool:
-        """Poll `condition` for about two seconds, and return True as soon as it holds.
-
-        The wait gives the server time to end the sessions of clients that have just disconnected.
-        """
-        for _ in range(_POLLS_MAX):
-            if condition():
-                return True
-            self._runtime.sleep(_POLL_SECONDS)
-        return False
+        if self.connection.is_pooled:  # only an open transaction can hold a lock there
+            self._lock_holder, _ = connect(self._dsn, _SESSION)
+            self._lock_holder.begin()
+        require(
+            lambda: self._lock_holder.run("try_lock_move", is_local=self.connection.is_pooled),
+            self._runtime,
+            "another process is moving this store with `tessera migrate-store`: wait for it to finish",
+        )
+        require(lambda: not self.connection.run("others_here", but=_APPLICATION_NAME), self._runtime, IN_USE)
 
     def _scalar(self, sql: str, *args: object) -> Any:
         with translate_errors():
@@ -158,7 +141,7 @@ class PostgresSource(_Endpoint):
                         "Repeat the original `tessera migrate-store` command to finish it",
                         definite=True,
                     )
-                self.connection.execute("begin isolation level repeatable read")
+                self.connection.begin()
                 for table in tables():
                     name = _storage_table(table)
                     self.connection.execute(f"lock table {name} in share mode".encode())

@@ -25,7 +25,13 @@ from psycopg.pq import TransactionStatus
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
-from tessera.core.limits import IDLE_WRITE_SECONDS_MAX, OVERDUE_ROUNDS_MAX, RELOCKS_MAX, SECOND_US
+from tessera.core.limits import (
+    CLOSING_DISK_SECONDS_MAX,
+    IDLE_WRITE_SECONDS_MAX,
+    OVERDUE_ROUNDS_MAX,
+    RELOCKS_MAX,
+    SECOND_US,
+)
 from tessera.core.states import STATES
 from tessera.storage.hints import Locks, Read
 from tessera.storage.jobs import AGAIN, Backlog, Job, name_of, run_grouped
@@ -34,7 +40,7 @@ from tessera.storage.port import LostRace, Overdue
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.batching import Batching
 from tessera.storage.postgres.commit_status import committed
-from tessera.storage.postgres.connection import Lost, conflict_of, is_lost
+from tessera.storage.postgres.connection import Lost, conflict_of, give_up_after, is_lost
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.notifications import encoded
@@ -101,6 +107,7 @@ class Writer(Batching):
         if pipeline is not None:
             try:
                 if self._number and not pipeline.connection.closed and not self.database.disk.is_waiting:
+                    pipeline.connection.on_silence = give_up_after(CLOSING_DISK_SECONDS_MAX)
                     pipeline.run(self.prepared("remove_marks"), (self._name,))
             except psycopg.Error:
                 log.debug("could not remove a commit marker", exc_info=True)
@@ -256,7 +263,7 @@ class Writer(Batching):
                 self.enqueue(self.prepared("lock_log"))
                 self.enqueue(self.prepared("append_event"), arrays_of(events))
             if (text := encoded(news, self.database.node)) is not None:
-                self.enqueue(self.prepared("notify"), (text,))
+                self.enqueue(self.prepared("notify"), (self.database.channel, text))
             if self.database.watch is not None:
                 self.pending.after.append(partial(self.database.watch, news))
         self._end(wrote)

@@ -1,0 +1,73 @@
+"""Parses a store's PostgreSQL URL: libpq's parameters, and Tessera's `schema` and `pool_mode`."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import CONNECT_SECONDS_MAX
+from tessera.storage.postgres.redacted import shown
+
+_OWN_PARAMETER: Final = re.compile(r"(?<=[?&])(schema|pool_mode)=([^&]*)&?")
+_SEARCH_PATH: Final = re.compile(r"(?<!\S)(?:-c\s*|--)search[_-]path=((?:\\.|\S)+)", re.IGNORECASE)
+
+
+class Dsn:
+    """A libpq URL with one or more hosts. `shown` is the URL without its password."""
+
+    def __init__(self, url: str) -> None:
+        own: dict[str, str] = dict(_OWN_PARAMETER.findall(url))
+        self.schema, self.pool_mode = own.get("schema"), own.get("pool_mode")
+        if self.schema is not None and not re.fullmatch(r"(?!pg_)[\w-]{1,63}", self.schema, re.ASCII):
+            raise InvalidRequest(
+                "invalid PostgreSQL URL: schema must be 1 to 63 letters, digits, hyphens or underscores, "
+                "and must not start with pg_"
+            )
+        if self.pool_mode not in (None, "session", "transaction"):
+            raise InvalidRequest("invalid PostgreSQL URL: pool_mode must be session or transaction")
+        try:
+            args = conninfo_to_dict(_OWN_PARAMETER.sub("", url))
+        except psycopg.Error:
+            args = None
+        if args is None:  # libpq's error message may contain part of the password
+            raise InvalidRequest("invalid PostgreSQL URL: expected postgresql://user@host:port/database")
+        self._secrets = [str(args[name]) for name in ("password", "sslpassword") if args.get(name)]
+        self.shown = shown(url)
+        # The default is not sent on connecting, because PgBouncer would pass it on to unnamed clients.
+        self.application_name = args.get("application_name", "tessera")
+        self._options = str(args.get("options", ""))
+        if self._options:  # a pooler would reject or ignore the search path, so it is set after connecting
+            args["options"] = _SEARCH_PATH.sub("", self._options).strip()
+        settings: dict[str, Any] = (
+            {
+                "connect_timeout": CONNECT_SECONDS_MAX,
+                "keepalives_idle": 30,
+                "keepalives_interval": 5,
+                "keepalives_count": 3,
+                "tcp_user_timeout": 20_000,
+                "target_session_attrs": "read-write",  # with several hosts, choose the primary
+            }
+            | args
+            | {"client_encoding": "utf8"}
+        )
+        self.conninfo = make_conninfo("", **settings)
+
+    def search_path(self, default_options: str) -> str | None:
+        """Return the search path that the user asked for, if any.
+
+        `default_options` are those that libpq found elsewhere, such as in `PGOPTIONS`.
+        """
+        if self.schema:
+            return f'"{self.schema}"'
+        paths = _SEARCH_PATH.findall(self._options or default_options)
+        return re.sub(r"\\(.)", r"\1", paths[-1]) if paths else None
+
+    def cleaned(self, text: str) -> str:
+        """Return `text` with the URL's passwords redacted."""
+        for secret in self._secrets:
+            text = text.replace(secret, "***")
+        return text

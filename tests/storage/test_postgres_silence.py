@@ -1,0 +1,92 @@
+"""Silent PostgreSQL connections are replaced, and slow statements are not, with and without a pooler."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, nullcontext
+
+import pytest
+
+import tessera
+from conformance.backends.pgbouncer import pgbouncer
+from tessera.core.errors import Unavailable
+from tessera.core.runtime import real_runtime
+from tessera.storage.port import CommitSummary
+from tessera.storage.postgres.connection import connect
+from tessera.storage.postgres.database import Database
+from tessera.storage.postgres.dsn import Dsn
+from tessera.storage.postgres.listener import Listener
+from tests.storage.silent_proxy import SilentProxy
+from tests.storage.verified_store import verified_store
+from tests.support.waiting import until
+
+REPLACED = "has been silent"
+
+
+@pytest.fixture(autouse=True)
+def short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in (
+        "connection.SILENCE_SECONDS_MAX",
+        "listener.LISTEN_SECONDS",
+        "writer.CLOSING_DISK_SECONDS_MAX",
+    ):
+        monkeypatch.setattr(f"tessera.storage.postgres.{name}", 0.1)
+
+
+@pytest.fixture(params=["direct", "pooled"])
+def proxy(store_dsn: str, request: pytest.FixtureRequest) -> Iterator[SilentProxy]:
+    route = pgbouncer if request.param == "pooled" else nullcontext
+    with route(store_dsn) as dsn, SilentProxy(dsn) as proxy:
+        yield proxy
+
+
+def test_writers_and_readers_reconnect(proxy: SilentProxy, caplog: pytest.LogCaptureFixture) -> None:
+    with tessera.open(proxy.dsn) as store:
+        store.define_queue("q")
+        store.queues()
+        proxy.silence()
+        store.define_queue("r")
+        assert [queue.name for queue in store.queues()] == ["q", "r"]
+        assert caplog.text.count(REPLACED) >= 2
+        proxy.silences_all = True  # closing must end too
+
+
+def test_an_unanswered_commit_is_applied_once(proxy: SilentProxy, caplog: pytest.LogCaptureFixture) -> None:
+    with verified_store(proxy.dsn) as store:
+        proxy.last_request = b"commit\0"
+        task_id = store.enqueue(queue="q", kind="k", brief={})
+        assert REPLACED in caplog.text
+        assert [lease.task_id for lease in store.claim_batch("q", "w", 2)] == [task_id]
+
+
+def test_the_listener_reconnects(proxy: SilentProxy, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "tessera.storage")
+    received: list[CommitSummary] = []
+    with (
+        closing(Database(Dsn(proxy.dsn), real_runtime())) as database,
+        closing(Listener(database, received.append)),
+    ):
+        until(lambda: received)
+        proxy.silence()
+        until(lambda: "listening again" in caplog.text)
+
+
+def test_a_slow_statement_is_not_interrupted(proxy: SilentProxy) -> None:
+    with connect(Dsn(proxy.dsn))[0] as connection:
+        assert connection.execute("select 1 from pg_sleep(1.7)").fetchone() == (1,)
+
+
+def test_a_slow_statement_may_fill_the_pool(store_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The check then gets no connection, which proves nothing."""
+    monkeypatch.setattr("tessera.storage.postgres.connection.PROBE_SECONDS_MAX", 0.1)
+    with pgbouncer(store_dsn, default_pool_size=1) as dsn, connect(Dsn(dsn))[0] as connection:
+        assert connection.execute("select 1 from pg_sleep(2)").fetchone() == (1,)
+
+
+def test_a_server_that_never_responds_is_unavailable(store_dsn: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tessera.storage.postgres.connection.CONNECT_SECONDS_MAX", 2)
+    monkeypatch.setattr("tessera.storage.postgres.workers.DATABASE_WAIT_SECONDS_MAX", 0)
+    with SilentProxy(store_dsn) as proxy, tessera.open(f"{proxy.dsn}&connect_timeout=2") as store:
+        proxy.silences_all = True
+        with pytest.raises(Unavailable, match="cannot be reached"):
+            store.define_queue("q")
