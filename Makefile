@@ -27,6 +27,7 @@ test: system-programs  ## what CI runs: all checks, and every test that is not m
 
 test-slow: test-tools  ## the tests that are marked `slow`
 	$(PYTEST) tests -m slow $(IN_PARALLEL) --ignore tests/frameworks
+	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=pgbouncer
 
 check: lint test-conventions  ## lint, and test the docs and source conventions
 

@@ -32,6 +32,8 @@ SERIAL := $(addprefix tests/,access core forges library lite mcp plans queue sys
 THROUGH_THE_EDGE := $(addprefix conformance/,service/test_t11_mcp.py service/test_t22_pages.py test_st03_objects.py)
 # Those that it runs on D1. The whole suite takes several minutes there: make suite BACKEND=d1
 ON_D1 := $(addprefix conformance/,test_t05_fencing.py test_t08_split.py)
+# Those that it runs through PgBouncer. `make test-slow` runs them all.
+POOLED := $(sort $(wildcard conformance/test_t0[124-8]_*.py conformance/test_t2[78]_*.py conformance/test_st0[13]_*.py))
 
 test-conventions: .venv/dev
 	$(BIN)/python -m pytest $(CHECKED) $(NOT_SLOW)
@@ -55,7 +57,7 @@ test-sqlite: .venv/dev
 
 test-backends: test-sqlite test-tools
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=postgres
-	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=pgbouncer
+	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=pgbouncer SUITE="$(POOLED)"
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=edge SUITE="$(THROUGH_THE_EDGE)"
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=d1 SUITE="$(ON_D1)"
 
