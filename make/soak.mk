@@ -10,12 +10,13 @@ SOAK.landing := tests/swarm/test_merge_queue.py tests/swarm/test_pull_requests.p
 SOAK.machines := tests/swarm/test_machines.py
 SOAK.model := tests/system/model/%
 SOAK.powercut := tests/system/powercut/% tests/messages/% tests/system/crash/test_postgres.py
+SOAK.production := tests/system/production/%
 SOAK.races := tests/system/race/% tests/system/cases/%
 SOAK.replay := tests/system/durable/differential/%
 SOAK.sizes := tests/system/sizes/% tests/system/durable/test_%
 SOAK.swarm := tests/swarm/%
 SOAK.year := tests/upkeep/test_year.py
-SOAK_PARTS := agents api crash forges kills landing machines model powercut races replay sizes swarm year
+SOAK_PARTS := agents api crash forges kills landing machines model powercut production races replay sizes swarm year
 # The files that have a long form: by their own code, through Hypothesis, or through their directory's helpers.
 HAS_LONG_FORM = $(sort $(shell grep -rlE --include 'test_*.py' 'TESSERA_LONG|long_runs|@given' tests) \
 	$(foreach suite,cases durable model race sizes,$(wildcard tests/system/$(suite)/test_*.py)))
@@ -34,7 +35,7 @@ soak: test-tools  ## the long tests outside the parts that `make soak-PART` runs
 $(addprefix soak-,api crash forges kills landing machines powercut replay): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist load
 
-$(addprefix soak-,agents model races sizes): soak-%: test-tools
+$(addprefix soak-,agents model production races sizes): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-swarm: test-tools

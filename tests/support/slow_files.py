@@ -7,6 +7,7 @@ finished. The order of tests within a file is unchanged.
 from __future__ import annotations
 
 LONG_ONES = (
+    "system/production/test_production.py",
     "system/forges/test_faults_on_gitea.py",
     "system/forges/test_scenario.py",
     "system/forges/test_faults_on_github.py",
