@@ -61,7 +61,7 @@ class Pipeline:
         """Run a worker until an effect has begun, and then stop it in the middle of its steps."""
 
         async def serve():
-            serving = asyncio.create_task(self.app.serve())
+            serving = asyncio.create_task(self.app.serve(grace_seconds=0))
             await asyncio.to_thread(until, lambda: effect in self.effects)
             serving.cancel()
             await asyncio.wait([serving])

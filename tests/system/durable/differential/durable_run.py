@@ -110,7 +110,7 @@ class DurableRun:
         app = tessera.App(tessera.Tessera(transport), **QUEUE)
         module.child = app.task(module.child, no_retry=ConnectionError)
         main = app.task(module.main, rerun_changed=self._program.change == "rerun")
-        worker = app.worker(parallel=64, poll_seconds=0.7, listener=self)
+        worker = app.worker(parallel=64, poll_seconds=0.7, grace_seconds=5, listener=self)
         if not self._version:
             main.options(task_id=TASK).enqueue()
         transport.is_mortal = True
