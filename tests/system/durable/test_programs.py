@@ -64,7 +64,7 @@ def check_program(path: Path, deployment: Deployment, start: Start) -> None:
 
     assert program.stderr is not None
     started, notice = program.stderr.readline(), program.stderr.readline()
-    assert started.startswith("worker "), started + notice + program.stderr.read()
+    assert started.startswith("worker "), started + notice
     assert re.match(
         r"task report-1 is waiting for an answer.*: tessera resume report-1 true --park 1", notice
     )
