@@ -23,7 +23,7 @@ left join lateral (select hashtext(p.schema) & 2147483647 as class) own on p.sch
 
 -- name: is_working
 -- row: Scalar
--- 1 if the server is working for the named connection. 0 if it is waiting for that client, or does not know it.
+-- Return 1 if the server is working for the named connection, and 0 if it is waiting for that client, or does not know it.
 select count(*) as value from pg_stat_activity a
 where a.wait_event_type is distinct from 'Client' and a.pid in (select l.pid from pg_locks l where l.locktype = 'advisory' and l.objsubid = 1
   and (l.classid::bigint << 32 | l.objid::bigint) = hashtextextended(:session::text, 0));
