@@ -98,6 +98,7 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
         if not any(row[column] for row in rows)
     }
     assert unused == {
+        "tasks.lapse",  # omitted with the leases
         "queues.workspace_id",
         "tasks.requirement",
         "counts.leased",  # omitted on purpose

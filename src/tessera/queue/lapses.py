@@ -66,7 +66,7 @@ def plan(tx: Transaction, runtime: Runtime, task: TaskRow) -> failures.Failure:
     if not queue.max_crashes or task.expires_at == task.hard_expires_at:
         return failures.plan(tx, runtime, task, LAPSED)
     if is_last_chance(queue, last, task.failures):
-        error = f"{task.kind} keeps crashing its worker: look for a segfault, an exit or a lack of memory"
+        error = f"{task.kind} keeps crashing its worker (segfault, exit or out of memory)"
         return failures.plan(tx, runtime, task, error, retry=False)
     after = transitions.released(task, tx.now, _hold_seconds(queue, task, last))
     return failures.Failure(task, replace(after, last_error=LAPSED), None)
