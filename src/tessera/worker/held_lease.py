@@ -20,8 +20,8 @@ from tessera import models
 from tessera.client import AsyncTessera
 from tessera.core import errors
 from tessera.core.limits import CHILDREN_PER_SPLIT_MAX, SECOND_US
+from tessera.core.names import LAPSED
 from tessera.core.runtime import Runtime
-from tessera.queue.lapses import LAPSED
 from tessera.worker import children
 from tessera.worker.batches import TRANSIENT_ERRORS, UNKNOWN_OPERATION, Batcher
 from tessera.worker.free_slots import Slot

@@ -26,7 +26,7 @@ Start = Callable[..., subprocess.Popen[str]]
 def start(deployment: Deployment, tmp_path: Path) -> Iterator[Start]:
     """A function that starts Python with the deployment's store. An admin has set up the service."""
     if deployment.key:
-        deployment.owner.define_queue("docs")
+        deployment.owner.define_queue("docs", max_crashes=4)
         for resource in ("provider:llm", "provider:fake"):
             deployment.owner.define_shared_limit(resource, at_once=4, per_minute=120)
     env = os.environ | deployment.environment | {"PYTHONPATH": f"{EXAMPLE.parent}{os.pathsep}{HERE}"}
