@@ -198,9 +198,23 @@ def test_step_is_cancelled_once_a_rival_has_its_task(store, world):
         until(lambda: "cancelled" in effects)
 
 
+def test_result_is_submitted_with_the_key_that_replaced_the_leases_key(store):
+    store.define_queue("q")
+    store.enqueue(queue="q", kind="k", brief={})
+    old, new = store.issue_key(), store.issue_key()
+    worker = tessera.Worker("q", tessera.Tessera(door := Outage(store.as_key(old.key).door)))
+
+    @worker.handles()
+    def rotate(lease, context):
+        door._transport = store.as_key(new.key).door
+        store.revoke_key(old.grant.key_id)
+
+    assert worker.run_once().word == "done"
+
+
 @pytest.mark.parametrize("asks", [False, True])
 def test_plain_result_survives_an_outage_unless_the_handler_knew(store, world, gate, asks):
-    store.define_queue("q", heartbeat_seconds=1, backoff_base_seconds=0)
+    store.define_queue("q", heartbeat_seconds=1, backoff_base_seconds=0 if asks else 30)
     outage, task_id, runs = Outage(store.door), store.enqueue(queue="q", kind="k", brief={}), []
     worker = tessera.Worker("q", tessera.Tessera(outage), runtime=world.runtime())
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from traceback import walk_tb
 from typing import Any
@@ -35,27 +35,24 @@ class Guarded(Coroutine[Any, Any, Any]):
     def __init__(self, inner: Any, activity: Activity) -> None:
         self._inner, self.activity, self.is_abandoned = inner, activity, False
 
-    def send(self, value: Any) -> Any:
-        """Resume the coroutine."""
-        return self._resume(self._inner.send, value)
+    def send(self, value: Any, *error: Any) -> Any:
+        """Resume the coroutine with a value, or with an exception if one is given."""
+        if self.is_abandoned:
+            with suppress(Exception):
+                self.close()
+            raise asyncio.CancelledError
+        try:
+            return self._inner.throw(*error) if error else self._inner.send(value)
+        except SystemExit as raised:
+            raise as_failure(raised) from raised
 
     def throw(self, *error: Any) -> Any:
         """Raise an exception in the coroutine."""
-        return self._resume(self._inner.throw, *error)
+        return self.send(None, *error)
 
     def close(self) -> None:
         """Close the coroutine."""
         self._inner.close()
-
-    def _resume(self, method: Callable[..., Any], *arguments: Any) -> Any:
-        if self.is_abandoned:
-            with suppress(Exception):
-                self._inner.close()
-            raise asyncio.CancelledError
-        try:
-            return method(*arguments)
-        except SystemExit as error:
-            raise as_failure(error) from error
 
     def __await__(self) -> Any:
         return self._inner.__await__()

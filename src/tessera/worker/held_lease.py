@@ -511,7 +511,11 @@ class HeldLease:
                         raise
                     continue
             except TRANSIENT_ERRORS as error:
-                if tried >= TRIES_MIN and self.seconds_left <= 0 and not self.is_patient:
+                if (
+                    tried >= TRIES_MIN
+                    and self.seconds_left <= 0
+                    and (getattr(error, "permanent", False) or not self.is_patient)
+                ):
                     raise
                 pause = error.retry_after or RETRY_SECONDS
             await asyncio.sleep(pause * self._runtime.uniform(0.5, 1.0))

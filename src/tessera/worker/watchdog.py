@@ -93,7 +93,7 @@ class Watchdog:
     def _report(self, problem: str) -> None:
         previous, self._problem = self._problem, problem
         if problem and not previous:
-            log.error("the worker is stuck: %s", problem)
+            _log(log.error, f"the worker is stuck: {problem}")
             self._on_stuck(problem)
 
     async def _stand_in(self) -> None:
@@ -112,12 +112,13 @@ class Watchdog:
                 task = f"{culprit.lease.task_id} ({culprit.lease.kind}): " if culprit else ""
                 what = f"{where}, and has blocked the event loop for {seconds:.0f} s"
                 if before < WARN_SECONDS <= seconds and attempts:
-                    log.warning("%s%s, which delays all other tasks. %s", task, what, _ADVICE)
+                    _log(log.warning, f"{task}{what}, which delays all other tasks. {_ADVICE}")
                 for step in (step for each in attempts for step in each.context.activity.steps.copy()):
                     step.delayed_seconds += 0 if step is code else passed
                 leases = [*(unreceived | {each.held.lease.task_id: each.held for each in attempts}).values()]
                 statuses = await asyncio.gather(
-                    *(each.stand_in(link, is_excused=each is not culprit) for each in leases)
+                    *(each.stand_in(link, is_excused=each is not culprit) for each in leases),
+                    return_exceptions=True,
                 )
                 limits = {
                     TIMED_OUT: culprit in leases and statuses[leases.index(culprit)] is LeaseStatus.TIMED_OUT,
@@ -167,3 +168,9 @@ class Watchdog:
             for ids in [(held.lease.task_id, held.lease.fencing_token)]
         )
         await asyncio.wait([asyncio.gather(*requests, return_exceptions=True)], timeout=SHUTDOWN_SECONDS)
+
+
+def _log(write: Callable[[str], None], message: str) -> None:
+    """Log from another thread, because it may be a log handler that blocks the loop."""
+    (thread := threading.Thread(target=write, args=(message,), daemon=True)).start()
+    thread.join(TICK_SECONDS)

@@ -11,12 +11,13 @@ from tests.support.workers import named_line, running
 
 
 def test_blocking_call_loses_no_lease(deployment, caplog):
-    """The loop stays blocked until a heartbeat has been sent after every lease would have lapsed."""
+    """The loop stays blocked until every lease would have lapsed."""
     owner, effects, gate = deployment.owner, [], threading.Event()
 
     async def block():
         effects.append("block")
-        gate.wait(60)  # blocks
+        with caplog.handler.lock:  # as a write to a full pipe holds it
+            gate.wait(60)  # blocks
 
     async def wait():
         effects.append("wait")
@@ -49,6 +50,7 @@ def test_blocking_call_loses_no_lease(deployment, caplog):
 
     assert [owner.task(each.task_id).fencing_token for each in handles] == [1, 1, 1]
     assert effects == ["wait", "block", "wait"]
+    until(lambda: "step 'sdk' is at" in caplog.text)
     (warning,) = [each for each in caplog.messages if "step 'sdk' is at" in each]
     assert warning.startswith(handles[1].task_id)
     assert named_line(warning).endswith("# blocks")
