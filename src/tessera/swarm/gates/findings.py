@@ -25,6 +25,7 @@ class Rule(StrEnum):
     SECRET = "Adds a possible secret"  # noqa: S105
     REMOVED = "Removes tests, or hides them from the test runner"
     SKIPPED = "Skips or disables tests"
+    GUTTED = "Removes or bypasses assertions"
     CHECK = "Changes what the check runs"
     EXPECTATION = "Changes existing tests after a failed check"
     DEPENDENCIES = "Adds a dependency or cache directory"
