@@ -59,14 +59,14 @@ def test_a_dependent_waits_for_the_decision(
     assert not swarm.prompts("b")
     assert Drain(store, [QUEUE], real_runtime()).is_stuck()
     closing = "\n".join(summary.lines(store, {QUEUE: task_status.of_queue(store, QUEUE)}, Advice()))
+    assert "report=true" in closing
     for text in (closing, cli.paste("tessera status")):
         assert "It is already there." in text
         assert "tessera accept a" in text
 
     cli.paste(f"tessera {command}")
     assert not Drain(store, [QUEUE], real_runtime()).is_stuck()
-    swarm.drain()
-    swarm.drain()
+    assert ("tessera redo a" in swarm.drain() + swarm.drain()) == ("--refuse" in command)
     assert tally(project) == expected
     assert "Undo" not in project.git("log", "main")
     assert project.branches() == ["main"]
@@ -165,3 +165,24 @@ def test_a_refusal_that_retention_removes_does_not_become_an_acceptance(store: T
     context = Mock(lease=store.claim(QUEUE, "agent"), handover=store.handover(second))
     handler = Gate(store, Mock(), has_lander=True).guard(AsyncMock())
     assert "changed nothing" in repr(asyncio.run(handler(context.lease, context)))
+
+
+def test_a_change_that_another_task_has_landed_needs_acceptance(
+    project: Project, swarm: Swarm, cli: InProcess
+) -> None:
+    for name in "ab":
+        swarm.task(name, "echo 1 > same")
+    swarm.work()
+    assert "main already has its changes" in swarm.drain(gates=True)
+    project.commit("same", "2")
+    (asked,) = project.store.questions(open=True).questions
+    cli.run("accept", asked.task_id)
+    swarm.drain(gates=True)
+    assert tally(project) == "1 landed, 1 finished without changes"
+
+
+def test_pulling_the_target_branch_delivers_nothing(project: Project, swarm: Swarm) -> None:
+    commit = f"cd {project.path}; touch other; git add other; git commit -qm Other"
+    swarm.task("a", f"({commit}); git pull -q {project.path} main")
+    swarm.drain()
+    assert tally(project) == "1 finished without changes"

@@ -28,14 +28,17 @@ def answer(project: Project, landing: str, verdict: str) -> str:
 
 def test_an_approval_lasts_but_covers_only_its_findings(project: Project, swarm: Swarm) -> None:
     project.commit("test_a.py", PY)
-    swarm.task("a", "rm test_a.py; touch broken", "true", "touch b", "rm broken; touch a.log", "true")
+    swarm.task(
+        "a", "rm test_a.py; touch broken", "echo Obsolete.", "touch b", "rm broken; touch a.log", "true"
+    )
 
     assert "test_a.py (test_add)" in swarm.drain(**SETTINGS)
     assert Rule.REMOVED in swarm.prompts("a")[1]
-    assert Rule.REMOVED in answer(project, "land:again1:a", "allow")
+    question = answer(project, "land:again1:a", "allow")
+    assert all(text in question for text in (Rule.REMOVED, "Do a", "Obsolete."))
     swarm.drain(**SETTINGS)
     assert "a.log" in answer(project, "land:again4:a", "refuse")
-    swarm.drain(**SETTINGS)
+    assert "will not land: Do a" in swarm.drain(**SETTINGS)
 
     assert project.files() == ["README", "test_a.py"]
 
@@ -99,3 +102,31 @@ def test_nothing_is_pushed_to_a_pull_request_unapproved(
     question = answer(project, "land:again3:a", "refuse")
     assert {rule for rule in Rule if rule in question} == {Rule.CHECK, Rule.EXPECTATION}
     assert swarm.team.fetch()[head["ref"]] == head["sha"]
+
+
+@pytest.mark.parametrize("fix", ["rm a.log", "true"])
+def test_a_parent_does_not_land_what_its_subtask_may_not(project: Project, swarm: Swarm, fix: str) -> None:
+    store = project.store
+    swarm.task("a", "touch parent", fix)
+    store.split("a", store.claim("fixes", "w").fencing_token, [{"kind": "code", "brief": {}}])
+    swarm.scripts(store.task("a").children[0], "touch part a.log", fix)
+
+    swarm.drain(gates=True)
+
+    assert project.files() == (["README"] if fix == "true" else ["README", "parent", "part"])
+
+
+def test_a_change_that_a_person_has_pushed_first_is_not_landed(
+    project: Project, make_team: Callable[..., Team]
+) -> None:
+    swarm = ForgeSwarm(project, make_team("github", protected=False))
+    swarm.landing["gates"] = True
+    swarm.task("a", "echo 1 > same")
+    swarm.work(swarm.landing)
+    swarm.team.push("main", {"same": "1\n"})
+
+    swarm.run_until(lambda: project.store.task("land:a").state != "ready")
+
+    assert "does not already have" in answer(project, "land:a", "accept")
+    swarm.run_until(lambda: project.store.task("land:a").state == "done")
+    assert (swarm.outcome("a")["landed"], swarm.team.pulls()) == (None, [])

@@ -156,11 +156,12 @@ def test_work_that_was_sent_back_lands_once(project: Project, swarm: Swarm, stra
 def test_a_change_that_is_already_there_adds_no_empty_commit(
     project: Project, swarm: Swarm, strategy: str
 ) -> None:
-    """Only a merge records the second task. No strategy fails, or leaves a branch behind."""
+    """The second task does not count as landed. No strategy fails, or leaves a branch behind."""
     for name in "ab":
         swarm.task(name, "echo same > same.txt")
 
     swarm.drain(strategy=strategy)
 
-    assert subjects(project, "--first-parent") == (["Do a", "Do b"] if strategy == "merge" else ["Do a"])
+    assert subjects(project, "--first-parent") == ["Do a"]
+    assert project.outputs("land:b")[-1]["landed"] is None
     assert (project.store.task("land:b").state, project.branches()) == ("done", ["main"])

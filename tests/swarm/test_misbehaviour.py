@@ -43,6 +43,7 @@ CONVERSATIONS = {
 }
 # The same for plain commands, with a shell script for each run.
 COMMANDS = {
+    "fails-in-color": ("No schema.", r"touch stub.py; printf '9\r❌ \033[31mFAILED\033[0m: No schema.'"),
     "fails-and-keeps-talking": ("No schema.", "touch stub.py; echo 'FAILED: No schema.'; echo Sorry."),
     "exits-before-its-writer": ("background commands", SLOW_WRITER.removeprefix("sh ") + " sleep 0.2"),
     "asks-as-a-command": ("Which port?", "touch stub.py; echo 'NEED INPUT: Which port?'"),

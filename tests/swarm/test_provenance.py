@@ -209,7 +209,7 @@ def test_work_that_was_found(project: Project, cli: InProcess) -> None:
     landings.finish(project, {"a": {"a.txt": "same"}, "b": {"a.txt": "same", "b.txt": "two"}})
     project.git("merge", "--quiet", "--ff-only", "tessera/b/1")
     landings.land(project, check="true", strategy="squash")
-    assert [(facts["method"], facts.get("check")) for facts in predicates(project)] == [("found", None)] * 2
+    assert [(facts["method"], facts.get("check")) for facts in predicates(project)] == [("found", None)]
     assert "has no record of making it" in cli.run("verify", "main", code=1)
 
 

@@ -238,3 +238,21 @@ def test_a_task_that_delivered_nothing_is_sent_back(project, swarm):
     swarm.drain()
     assert {"one", "two"} <= set(project.files())
     assert project.store.questions(open=True).questions == []
+
+
+def test_a_redo_comment_reaches_later_rounds(project, swarm):
+    swarm.task("a", "true", "touch a a.log", "rm a.log")
+    swarm.drain()
+    invoke(project, "redo", "a", "Keep the API.")
+    swarm.drain(gates=True)
+    assert [prompt.count("Keep the API.") for prompt in swarm.prompts("a")] == [0, 1, 1]
+
+
+def test_the_gates_ask_no_agent_to_undo_a_persons_work(project, swarm):
+    swarm.task("a", "touch a.log")
+    swarm.work()
+    invoke(project, "take-over", "a")
+    invoke(project, "take-over", "a", "--done")
+    swarm.drain(gates=True)
+    assert "a.log" in project.store.task("land:again2:a").park_reason
+    assert len(swarm.prompts("a")) == 1

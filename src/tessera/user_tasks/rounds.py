@@ -95,6 +95,7 @@ class Round:
         recorded = next(landings, self.returned)
         locks = next((each.alone for each in held), recorded.get("alone", []))
         returned = {"branch": "", "commit": UNKNOWN_COMMIT, **work, "why": why, "alone": locks}
+        returned["requests"] = [*self.returned.get("requests", ()), *([why] if cause is Cause.REDO else ())]
         causes = [*self.returned.get("causes", ()), cause.value]
         # The new round comes first, so that dependents never see the task as cancelled.
         task_id = store.enqueue(

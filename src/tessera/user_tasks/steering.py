@@ -63,7 +63,8 @@ def delivery(current: Round) -> str:
         )
     if task.park_reason and task.state == "waiting":
         return "The agent receives it once the task's question is answered: tessera questions list --open"
-    return f"The agent receives it {'now' if task.state == 'leased' else 'when the task runs'}."
+    running = "now" if saved.get("session") else "when its current run ends, at the latest"
+    return f"The agent receives it {running if task.state == 'leased' else 'when the task runs'}."
 
 
 def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:

@@ -32,7 +32,7 @@ from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed
+from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed, Redundant
 from tessera.swarm.transcript import recording
 from tessera.worker import Failed, Stopped
 
@@ -193,9 +193,9 @@ class MergeQueue:
                         added = self._ticks.add(tip, added, candidate)
                         self._destination.require_clear(tip, added)
                         batch.tips[candidate] = tip = added
-                    elif not (isinstance(added, NeedsChanges) and batch.tips):
+                    elif not (isinstance(added, NeedsChanges | Redundant) and batch.tips):
                         self._decide([candidate], added)
-                    # Otherwise the conflict may be with a branch that will not land, so this one waits.
+                    # Otherwise the cause may be a branch that will not land, so this one waits.
                 except (Blocked, GitError) as error:
                     self._decide([candidate], error)
         return batch
@@ -217,6 +217,8 @@ class MergeQueue:
                 return added
             self._merged[tip, work.commit] = added
         merged = self._merged[tip, work.commit]
+        if not candidate.task.children and not git.changed_files(tip, merged):
+            return Redundant()
         held = hold_at_gates(self._repository, candidate, tip, merged)
         return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
 

@@ -17,7 +17,7 @@ from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.lifecycle import delivery, tasks
+from tessera.swarm.lifecycle import checkpoint, delivery, tasks
 from tessera.swarm.lifecycle.outcomes import (
     Accepted,
     Landed,
@@ -25,6 +25,8 @@ from tessera.swarm.lifecycle.outcomes import (
     NeedsChanges,
     Outcome,
     Postponed,
+    Redundant,
+    Refused,
     SentBack,
 )
 from tessera.swarm.lifecycle.pull_request_state import inherited
@@ -39,6 +41,7 @@ from tessera.worker import Context, Failed, Park, Release
 
 SENT_BACK_MAX: Final = 5  # after this many times the landing fails; requeueing it allows one more
 QUESTION_CHARS_MAX: Final = 1_500
+_REDUNDANT: Final = "redundant"  # a key in the landing's checkpoint
 # Earlier releases merged locally first, and failed with this text if the push was then rejected.
 _RELEASED_PUSH_ERROR: Final = "has not taken it"
 
@@ -52,6 +55,7 @@ class Candidate:
     work: Work
     title: str
     context: Context  # of the landing task
+    is_redundant: bool = False  # the target branch got the same changes in another way
 
     @property
     def is_unchanged(self) -> bool:
@@ -60,7 +64,7 @@ class Candidate:
         There is then no branch to merge. The task only has to be accepted, and ticked in its plan file.
         """
         is_empty = delivery.is_empty(self.output) and inherited(self.task) is None
-        return is_empty or tasks.UNCHANGED in self.context.lease.brief
+        return is_empty or self.is_redundant or tasks.UNCHANGED in self.context.lease.brief
 
     @property
     def causes(self) -> tuple[str, ...]:
@@ -153,7 +157,9 @@ class Pipeline:
         """Have a task that changed nothing accepted, and then tick its box."""
         if tasks.UNCHANGED in candidate.context.lease.brief:  # it needs no acceptance
             return self._target.land(candidate)
-        decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output)
+        decision: Outcome = Accepted(None)
+        if not candidate.is_redundant or self._repository.landing.gates:
+            decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output)
         if isinstance(decision, Accepted) and self._repository.landing.tick:
             ticking = replace(candidate, work=Work("", starting_point(self._repository)))
             if not isinstance(ticked := self._target.land(ticking), Landed):
@@ -162,6 +168,12 @@ class Pipeline:
         return decision
 
     def _conclude(self, candidate: Candidate, outcome: Outcome) -> Any:
+        if isinstance(outcome, Redundant):
+            self._say(
+                f"nothing to land: {candidate.title}: {self._repository.target} already has its changes"
+            )
+            checkpoint.save(candidate.context, _REDUNDANT, True)  # an answer counts even if the target moves
+            outcome = self._accept(replace(candidate, is_redundant=True))
         if isinstance(outcome, Postponed):
             return Release(outcome.seconds)
         if isinstance(outcome, Landed):
@@ -177,6 +189,8 @@ class Pipeline:
                 self._say(f"accepted without changes: {candidate.title}")
                 if candidate.work.branch:
                     self._clean_up(candidate, None, tasks.attempts_of(candidate.task))
+            case Refused():
+                self._say(f"will not land: {candidate.title}: {outcome.why}")
             case Landed() if not candidate.is_unchanged:
                 lineage = tasks.lineage_of(candidate.context.store, candidate.task)
                 task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
@@ -205,6 +219,7 @@ class Pipeline:
             why=why,
             times=len(causes) + 1,
             causes=(*causes, cause),
+            requests=earlier.requests if earlier else (),
             failed=(earlier.failed if earlier else ()) + failed,
             task=tasks.attempts_of(candidate.task)[0],
             summary=earlier.summary if earlier else summary_of(str(candidate.output.get("answer") or "")),
@@ -248,7 +263,7 @@ def _candidate(lease: Lease, context: Context) -> Candidate:
     if work is None or not isinstance(output, dict):
         raise Failed(f"nothing to merge: {task.task_id} is {task.state} and has not submitted a commit")
     title = title_of(context.handover.title.removeprefix(tasks.TITLE_PREFIX), task.brief) or task.task_id
-    return Candidate(task, output, work, title, context)
+    return Candidate(task, output, work, title, context, bool(checkpoint.read(context, _REDUNDANT)))
 
 
 def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) -> str:

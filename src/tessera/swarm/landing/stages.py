@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from tessera.core.errors import NotFound
+from tessera.core.safe_text import shortened
 from tessera.swarm import config
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.dependencies import dropped
-from tessera.swarm.gates.findings import describe, fingerprint
+from tessera.swarm.gates.findings import Rule, describe, fingerprint
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
@@ -105,7 +106,8 @@ def hold_at_gates(
     """Apply the gates to the commits in `tip..merged`, and return None if they may land.
 
     Findings go back to the agent once, and then to a person. Findings that a pull request already has at its
-    commit `pushed` pass, because a person has pushed or approved them.
+    commit `pushed` pass, because a person has pushed or approved them. No agent is asked to undo
+    what a person has finished by hand.
     """
     if not repository.landing.gates:
         return None
@@ -120,13 +122,19 @@ def hold_at_gates(
     if not found:
         return None
     question = (
-        f"May this land in {repository.target} despite these findings ({fingerprint(found)})?\n"
-        + describe(found, FINDINGS_CHARS_MAX, redactor)
+        f'May "{shortened(candidate.title, 60)}" land in {repository.target} despite these findings'
+        f" ({fingerprint(found)})?\n" + describe(found, FINDINGS_CHARS_MAX, redactor)
     )
     if _was_allowed(candidate, question):
         return None
-    if candidate.causes[-1:] == (Cause.GATES,):
-        return _ask(candidate, f"{question}\nSee: git diff {repository.target}...{candidate.work.branch}")
+    # Even a person's secret goes back, because that round also removes it from the history.
+    by_hand = () if any(each.rule is Rule.SECRET for each in found) else (Cause.TAKE_OVER, Cause.HAND_BACK)
+    if returned and returned.cause in (Cause.GATES, *by_hand):
+        summary = shortened(
+            redactor.redact(str(candidate.output.get("answer") or "(none)")), QUESTION_CHARS_MAX
+        )
+        diff = f"git diff {repository.target}...{candidate.work.branch}"
+        return _ask(candidate, f"{question}\nSee: {diff}\nThe task's summary: {summary}")
     return NeedsChanges(
         f"The gates held back this change. {describe(found, 10 * FINDINGS_CHARS_MAX, redactor)}\n\n"
         "Undo these changes in the files. Your earlier commits will be squashed. If the task needs one of"

@@ -58,4 +58,5 @@ def describe(title: str, output: Any) -> str:
     """Return a text that says that a task changed nothing, and quotes the end of the agent's message."""
     message = str(output.get("answer") or "").strip() or "(none)"
     end = f"{'…' if len(message) > MESSAGE_CHARS_MAX else ''}{message[-MESSAGE_CHARS_MAX:]}"
-    return f'"{shortened(title, 100)}" changed nothing. The agent\'s final message:\n{end}'
+    what = "nothing" if is_empty(output) else "nothing that the target branch does not already have"
+    return f'"{shortened(title, 100)}" changed {what}. The agent\'s final message:\n{end}'

@@ -39,4 +39,8 @@ class Postponed(Struct, frozen=True):
     seconds: float = 0
 
 
-Outcome = Landed | Accepted | Refused | NeedsChanges | NeedsApproval | Postponed
+class Redundant(Struct, frozen=True):
+    """Merging the branch would change nothing, because other commits have made the same changes."""
+
+
+Outcome = Landed | Redundant | Accepted | Refused | NeedsChanges | NeedsApproval | Postponed

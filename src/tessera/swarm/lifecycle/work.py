@@ -56,6 +56,7 @@ class Returned(Work, frozen=True, omit_defaults=True):
     causes: tuple[str, ...] = ()  # the `Cause` of each time; earlier releases recorded none
     pull_request: Record | None = None
     failed: tuple[CommitId, ...] = ()  # the commits of earlier rounds that failed the check or CI
+    requests: tuple[str, ...] = ()  # the `why` of each redo, which also applies to later rounds
 
     @property
     def cause(self) -> str:

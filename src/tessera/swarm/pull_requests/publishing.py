@@ -13,7 +13,15 @@ from tessera.swarm.landing.history import message_of
 from tessera.swarm.landing.stages import hold_at_gates, hold_for_approval, hold_git_programs
 from tessera.swarm.lifecycle import delivery, tasks
 from tessera.swarm.lifecycle.origin import origin_in
-from tessera.swarm.lifecycle.outcomes import Accepted, Landed, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.lifecycle.outcomes import (
+    Accepted,
+    Landed,
+    NeedsChanges,
+    Outcome,
+    Postponed,
+    Redundant,
+    Refused,
+)
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.review import approvals
@@ -90,7 +98,11 @@ def _push(visit: Visit) -> Outcome | None:
         visit.state.is_unchanged = True
         return None
     if commit == tip:
-        return _landed_without_pull_request(visit, tip)
+        return (
+            _landed_without_pull_request(visit, tip)
+            if visit.earlier or candidate.task.children
+            else Redundant()
+        )
     if held := hold_at_gates(repository, candidate, tip, commit, head):
         return held
     if held := hold_git_programs(repository, candidate, tip, commit):

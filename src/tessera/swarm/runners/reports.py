@@ -24,10 +24,11 @@ TOOL: Final = {
         "required": ["outcome", "message"],
     },
 }
+_LINE_START: Final = r"(?:^|\r)[ \t*`_#\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]*"  # Markdown and emoji
 # In order of precedence. Each pattern captures the report's message, and allows Markdown around the marker.
 _UNFINISHED: Final[dict[Outcome, str]] = {
-    "gave_up": r"^[ \t*`_#]*FAILED[*`_]*:[ *]*(.*)",
-    "need_input": r"^[ \t*`_#]*NEED INPUT[*`_]*:[ *]*(.*)",
+    "gave_up": rf"{_LINE_START}FAILED[*`_]*:[ *]*(.*)",
+    "need_input": rf"{_LINE_START}NEED INPUT[*`_]*:[ *]*(.*)",
 }
 _FINISHED: Final[dict[Outcome, str]] = {
     "done": r"\A(.*)^[ *`_#]*DONE[\s*`_.]*\Z",
@@ -53,6 +54,7 @@ def marked_in(message: str, *, success: bool) -> Report | None:
 
     With `success`, look for `DONE` and `NO CHANGE`. Otherwise look for `FAILED:` and `NEED INPUT:`.
     """
+    message = re.sub(r"\x1b\[[\d;]*[mK]", "", message)  # terminal colors
     for outcome, pattern in (_FINISHED if success else _UNFINISHED).items():
         if found := re.search(pattern, message, re.MULTILINE | re.DOTALL):
             return Report(outcome, found[1].strip() if success else found[1].strip(" *\n"))

@@ -14,6 +14,7 @@ from tessera.plans.identity import source_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -70,6 +71,8 @@ def finish(
     try:
         message = commit_work(repository, worktree, saved, context, message, run, say)
         commit = worktree.head()
+        if not saved.includes and repository.checkout.git.is_ancestor(commit, HEADS + repository.target):
+            commit = place.base  # the agent has only pulled in what others landed meanwhile
         if commit != place.base:
             saved.worktree = msgspec.structs.replace(
                 place, branch=repository.branches.publish(place.branch, commit)

@@ -78,6 +78,7 @@ def first(
     """
     brief, returned = split_brief(lease.brief)
     parts = [preamble, f"# Your task: {title_of(handover.title, brief) or lease.task_id}", text_of(brief)]
+    parts += [request for request in returned.requests if request != returned.why] if returned else []
     if returned is not None and returned.cause == Cause.REDO:
         parts += [returned.why, _KEPT if returned.branch else _RESTARTED]
     elif returned is not None:

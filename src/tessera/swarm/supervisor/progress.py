@@ -16,7 +16,7 @@ from tessera.queue.models import Lease, Question
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import TITLE_CHARS, read_title
-from tessera.swarm.lifecycle.work import title_of
+from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, ANSWER_SCHEMA, REFUSE
 from tessera.swarm.spec import WorkerSpec
 from tessera.worker import Context, Release, Report, reports
@@ -164,6 +164,8 @@ def _occasion(lease: Lease, *, is_agent: bool, has_run: bool) -> str:
     """
     if lease.failures:
         return f" (retry {lease.failures})"
+    if (returned := split_brief(lease.brief)[1]) and returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK):
+        return " (taken over by a person)"
     if has_run:
         return " (resumed)" if is_agent else " (restarted)"
     return " (sent back)" if landing_tasks.original_id(lease.task_id) != lease.task_id else ""

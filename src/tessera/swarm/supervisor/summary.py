@@ -62,6 +62,8 @@ def lines(store: Tessera, by_queue: Mapping[str, Sequence[UserTask]], advice: Ad
         yield f"needs acceptance: {abridged(asked.question)}"
         yield f"  To accept it (or add --refuse): {advice.command('accept', task_id)}"
         yield f"  To send it back: {advice.command('redo', task_id, 'COMMENT')}"
+    if unaccepted:
+        yield "  Tasks that you add with `report=true` at the end of their line need no acceptance."
     if len(parked) > len(reviews) + len(unaccepted[:LINES_MAX]):
         yield f"Some tasks need an answer. To see the questions: {advice.command(*_OPEN_QUESTIONS)}"
     for queue, queue_tasks in by_queue.items():
