@@ -35,6 +35,7 @@ def test_worker_continues_after_outages(harness: StoreHarness, world: World, max
     assert (lease.fencing_token, lease.worker, lease.failures) == (3, "w", 0 if max_crashes else 2)
     refused(harness, "stale_lease", harness.ok, first)
     harness.ok(lease)
+    refused(harness, "stale_lease", store.reclaim, "t", 1)
     assert harness.counts().done == 1
     assert store.verify().ok
 
