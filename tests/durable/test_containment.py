@@ -214,7 +214,7 @@ def test_result_is_submitted_with_the_key_that_replaced_the_leases_key(store):
 
 @pytest.mark.parametrize("asks", [False, True])
 def test_plain_result_survives_an_outage_unless_the_handler_knew(store, world, gate, asks):
-    store.define_queue("q", heartbeat_seconds=1, backoff_base_seconds=0 if asks else 30)
+    store.define_queue("q", heartbeat_seconds=1, backoff_base_seconds=0)
     outage, task_id, runs = Outage(store.door), store.enqueue(queue="q", kind="k", brief={}), []
     worker = tessera.Worker("q", tessera.Tessera(outage), runtime=world.runtime())
 

@@ -133,6 +133,11 @@ class HeldLease:
         return (self._clock.local_us(self.lease.hard_expires_at) - self._runtime.elapsed_us()) / SECOND_US
 
     @property
+    def has_overdue_result(self) -> bool:
+        """True if a result is still being submitted, although the lease may have expired."""
+        return self._is_submitting and self.seconds_left <= 0
+
+    @property
     def interval_seconds(self) -> float:
         """The seconds between this worker's heartbeats: half of the queue's `heartbeat_seconds`."""
         return max(HEARTBEAT_SECONDS_MIN, self.lease.heartbeat_seconds / 2)

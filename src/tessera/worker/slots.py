@@ -257,6 +257,9 @@ class WorkerRun:
         self._listener.cannot_claim(error)
         seconds = (error.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
         await _wait(self._stopping, seconds)
+        # A new claim could take the task whose finished result this worker is about to submit.
+        while not self._stopping.is_set() and any(each.held.has_overdue_result for each in self._attempts):
+            await _wait(self._stopping, RETRY_SECONDS)
 
     async def _sync_clock(self) -> None:
         """Send a health check to estimate how far the store's clock is from the local clock.

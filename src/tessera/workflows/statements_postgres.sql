@@ -16,7 +16,8 @@ select t.serial, t.task_id, t.queue, l.kind, t.state, t.wait_reason, t.parent, t
   (select sum(j.cost_usd) from jobs j where j.serial = t.serial) as cost_usd,
   case when t.state = 1 then (select q.question_id from questions q where q.serial = t.serial and q.is_withdrawn = 0
     and (q.park is null or q.wait_key is not null) and q.answered_at is null order by q.question limit 1) end as question_id
-from (select serial from found limit :limit) f join tasks t on t.serial = f.serial join lanes l on l.lane = t.lane;
+from (select serial, row_number() over () as place from (select serial from found limit :limit) nearest) f
+  join tasks t on t.serial = f.serial join lanes l on l.lane = t.lane order by f.place;
 
 -- name: workflow_links
 -- row: Link
