@@ -165,7 +165,7 @@ class WorkerRun:
             attempt.give_up(at_once)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.create_task(work, context=self._variables.copy())
+        task = asyncio.Task(work, context=self._variables.copy())  # only handlers need the task factory
         self._tasks.add(task)
         task.add_done_callback(self._reap)
 
