@@ -323,11 +323,14 @@ class PullRequests(Struct, frozen=True, forbid_unknown_fields=True):
         rounds: How many times a task may be returned to its agent to fix CI failures, comments or conflicts.
         ci: Whether to expect CI. If true, `merge` waits until at least one CI job has reported a result. Set
             it to `false` for a repository without CI.
+        ignore_jobs: The names or globs of CI jobs that are neither awaited nor fixed, such as `"codecov/*"`.
+            A job that the branch's rules require is never ignored.
     """
 
     merge: bool = False
     rounds: PositiveInt = 5
     ci: bool = True
+    ignore_jobs: tuple[NonBlank, ...] = ()
 
 
 class Issues(Struct, frozen=True, forbid_unknown_fields=True):
