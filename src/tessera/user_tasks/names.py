@@ -55,6 +55,7 @@ class Cause(StrEnum):
     REDO = "redo"
     TAKE_OVER = "take-over"  # the round waits while a person works on the branch
     HAND_BACK = "hand-back"  # the round submits that person's branch
+    RESUMED = "resumed"  # a person has reopened or merged the pull request; the round needs no agent
 
 
 def original_id(task_id: str) -> str:

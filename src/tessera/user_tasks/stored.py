@@ -25,8 +25,15 @@ class Awaited(StrEnum):
     CI = "CI"
     CI_START = "CI to start"
     FORGE = "the forge"
+    ISSUE = "its issue"
     MERGE = "merge"
+    MERGE_QUEUE = "the merge queue"
     REVIEW = "review"
+
+
+def waiting_text(awaited: Awaited, detail: str = "") -> str:
+    """Return a status such as "waiting for CI: `lint` has not finished"."""
+    return f"waiting for {awaited}" + (f": {detail}" if detail else "")
 
 
 class Checked(Struct, frozen=True, omit_defaults=True):
@@ -34,7 +41,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
 
     name: str  # the check's command, or the job's name
     commit: str
-    result: str = "passed"  # or "failed" or "pending", if a person merged nevertheless
+    result: str = "passed"  # or a job's other state, such as "skipped" or "failed"
     tree: str | None = None  # only for the local check, whose commit may never have been pushed
 
 
@@ -95,6 +102,8 @@ class Record(Struct, frozen=True, omit_defaults=True):
     handled: tuple[str, ...] = ()  # the keys of comments, reviews, failures and answers that were acted on
     sources: tuple[str, ...] = ()  # the commits of tasks that the branch stands for
     has_requests: bool = False  # the last round carried comments from people
+    purpose: str = ""  # of the last round, as in a commit's subject
+    replies: int = 0  # the rounds in which the agent only replied to comments
 
     @property
     def link(self) -> str | None:
@@ -108,6 +117,7 @@ class Publication(Struct, omit_defaults=True):
     record: Record
     waiting_for: Awaited | None = None
     checked: Checked | None = None  # the last local check that passed
+    detail: str = ""  # such as the name of the awaited job
 
 
 class Advance(Struct, frozen=True, omit_defaults=True):

@@ -19,7 +19,7 @@ from tessera.swarm.lifecycle import checkpoint, resolution, tasks
 from tessera.swarm.lifecycle.listing import tasks_in
 from tessera.swarm.lifecycle.work import split_brief
 from tessera.user_tasks.stored import Awaited as Awaited
-from tessera.user_tasks.stored import Publication, Record
+from tessera.user_tasks.stored import Publication, Record, waiting_text
 from tessera.worker import Context
 
 KEY: Final = "pull_request"  # in the checkpoint, which other stages share
@@ -33,15 +33,15 @@ class Link(Struct, frozen=True):
     number: int
     url: str
     waiting_for: Awaited | None  # None if Tessera no longer follows the pull request
+    detail: str = ""
 
     def __str__(self) -> str:
-        return self.with_advice(
-            f"pull request {self.url}" + (f": waiting for {self.waiting_for}" if self.waiting_for else "")
-        )
+        status = f": {waiting_text(self.waiting_for, self.detail)}" if self.waiting_for else ""
+        return self.with_advice(f"pull request {self.url}{status}")
 
     def with_advice(self, text: str) -> str:
         """Return `text`, followed by advice if the wait may never end."""
-        return f"{text}. {_NO_CI}" if self.waiting_for is Awaited.CI_START else text
+        return f"{text}. {_NO_CI}" if self.waiting_for is Awaited.CI_START and not self.detail else text
 
 
 class State(Publication, omit_defaults=True):
@@ -65,7 +65,7 @@ class State(Publication, omit_defaults=True):
     def link(self) -> Link | None:
         """The pull request's number, URL and status, or None if it has not been opened yet."""
         record = self.record
-        return None if record.number is None else Link(record.number, record.url, self.waiting_for)
+        return None if record.number is None else Link(record.number, record.url, self.waiting_for, self.detail)
 
     def save(self, context: Context) -> None:
         """Save this state in the current task's checkpoint, if it has changed."""
@@ -130,7 +130,7 @@ def link_of(store: Tessera, task: TaskView) -> Link | None:
         return Link(record.number, record.url, None)
     if latest.deciding.wait_reason == "input":  # for example, the new commit needs a person's review first
         return Link(record.number, record.url, Awaited.ANSWER)
-    return Link(record.number, record.url, (state and state.waiting_for) or Awaited.AGENT)
+    return state.link if state and state.waiting_for else Link(record.number, record.url, Awaited.AGENT)
 
 
 def waiting(store: Tessera, landings: str) -> Iterator[tuple[TaskView, State]]:
