@@ -206,7 +206,7 @@ class Client:
         parts: list[Any] = []
         with suppress(ValueError, TypeError, msgspec.DecodeError):
             document = msgspec.json.decode(response.read(), type=dict[str, Any])
-            parts = [document.get("message"), *(document.get("errors") or ())]
+            parts = [document.get("message"), document.get("details"), *(document.get("errors") or ())]
         texts = (
             part.get("message") or part.get("code") if isinstance(part, dict) else part for part in parts
         )
