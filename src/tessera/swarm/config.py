@@ -353,6 +353,9 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
         url: The URL of the repository's web page.
         token_env: The name of the environment variable that holds the token. If unset, Tessera tries standard
             variables such as `GH_TOKEN`, then saved `gh`, `tea` and git credentials.
+        token_command: A shell command that prints the token, for one that expires, such as a GitHub App's. It
+            runs again every 45 minutes, and when the forge rejects the token. It runs outside the sandbox, in
+            the directory `/`, and must not use files of the repository, which agents can change.
         trusted: Extra accounts whose issues and comments are passed to agents. Accounts with push access are
             always trusted.
         poll_seconds: How often to poll the forge for changes.
@@ -367,11 +370,14 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
     poll_seconds: PositiveFloat = 30
     pull_requests: PullRequests | None = None
     issues: Issues | None = None
+    token_command: NonBlank | None = None
 
     def __post_init__(self) -> None:
         Address.parse(self.kind, self.url)  # raises ValueError for an invalid URL
         if self.token_env and (not self.token_env.isidentifier() or _LIKE_A_TOKEN.match(self.token_env)):
             raise ValueError("`token_env` must be the name of an environment variable, not the token")
+        if self.token_env and self.token_command:
+            raise ValueError("set either `token_env` or `token_command` under [forge], not both")
 
     @property
     def address(self) -> Address:

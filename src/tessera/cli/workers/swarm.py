@@ -108,7 +108,7 @@ def up(
         click.echo(text, nl=False)
         return
     Sandbox.open(swarm.sandbox, say)  # fails before anything is installed or created
-    validation.require_forge(swarm, env, say)
+    validation.require_forge(swarm, checkout, env, say)
     validation.require_programs(swarm, say)
     with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):
         checkout.ignore_store(env["TESSERA_STORE"])

@@ -32,6 +32,8 @@ PAGE_ITEMS: Final = 100  # GitHub's maximum. Gitea returns fewer: 50 by default
 PAGES_MAX: Final = 2_000
 REDIRECTS_MAX: Final = 5
 MESSAGE_CHARS_MAX: Final = 500
+GITHUB_VERSION: Final = "2022-11-28"  # the next one, 2026-03-10, removes `merge_commit_sha`
+_VERSION_HEADER: Final = "x-github-api-version"
 _NEXT_LINK: Final = re.compile(r'<[^>?]*\?([^>]*)>\s*;\s*rel="?next\b')
 
 
@@ -56,7 +58,8 @@ class Client:
     """Sends requests to a forge's API. The token is never sent to another origin. Thread-safe."""
 
     def __init__(self, address: Address, token: Token, runtime: Runtime) -> None:
-        self._address, self._token = address, token
+        self._address, self.token = address, token
+        self.is_version_rejected = False  # then the server chooses the version of its API
         self._transport = Transport()
         self._cache = PageCache()
         self._limits = RateLimits(address.host, runtime, write_seconds=1 if address.is_github else 0)
@@ -64,6 +67,11 @@ class Client:
     def get(self, path: str, shape: type[T]) -> T:
         """Send a GET request to `path`, and decode the JSON response as `shape`."""
         return self._decode(path, self._page(self._url(path)).body, shape)
+
+    def headers(self, path: str) -> Mapping[str, str]:
+        """Send a GET request to `path`, and return the headers of the response."""
+        with self._open("GET", self._url(path)) as response:
+            return response.headers
 
     def items(
         self, path: str, shape: type[ItemT], query: Query | None = None, *, key: str | None = None
@@ -122,7 +130,7 @@ class Client:
 
         The request is unauthenticated, because API tokens do not work for web pages.
         """
-        self._limits.admit(is_write=False)
+        self._limits.admit("GET")
         with self._transport.stream("GET", httpx.URL(self._address.root + path), {}) as response:
             if response.is_server_error:
                 raise self._error(f"GET {path}", response, "")
@@ -167,11 +175,13 @@ class Client:
     ) -> Iterator[httpx.Response]:
         """Context manager that sends a request and yields the successful response.
 
-        Redirects, as for a renamed repository, are followed with the same HTTP method. Raise `ForgeError` on
+        Redirects, as for a renamed repository, are followed with the same HTTP method. A request that is
+        refused for its token or its API version had no effect, so it is repeated. Raise `ForgeError` on
         failure.
         """
         api, is_write, request = self._url(""), method != "GET", f"{method} {url.path}"
-        self._limits.admit(is_write=is_write)
+        self._limits.admit(method)
+        may_renew = True
         for redirects in itertools.count():
             is_api = (url.scheme, url.netloc) == (api.scheme, api.netloc)
             if redirects > REDIRECTS_MAX or not (
@@ -181,7 +191,8 @@ class Client:
                     f"{self._address.host} redirects {request} to {url.scheme}://{url.netloc.decode()}: if"
                     " the forge has moved, change `url` under [forge]"
                 )
-            sent = {**self._api_headers(), **(headers or {})} if is_api else {}
+            token = self.token.value
+            sent = {**self._api_headers(token), **(headers or {})} if is_api else {}
             with self._transport.stream(method, url, sent, body) as response:
                 status = response.status_code
                 reason = self._reason(response) if status >= 400 else ""
@@ -190,6 +201,12 @@ class Client:
                 if response.is_success or (status == 304 and headers):
                     yield response
                     return
+                if status == 401 and is_api and may_renew and self.token.renew(token):
+                    may_renew = False
+                    continue
+                if status in (400, 410) and _VERSION_HEADER in sent and "version" in reason.lower():
+                    self.is_version_rejected = True
+                    continue
                 if not response.has_redirect_location:
                     raise self._error(request, response, reason)
             try:
@@ -197,24 +214,27 @@ class Client:
             except (httpx.InvalidURL, ValueError):
                 raise ForgeError(f"{self._address.host} redirects {request} to an invalid URL") from None
 
-    def _api_headers(self) -> dict[str, str]:
+    def _api_headers(self, token: str) -> dict[str, str]:
         accept = "application/vnd.github+json" if self._address.is_github else "application/json"
-        return {"authorization": f"Bearer {self._token.value}", "accept": accept}
+        is_pinned = self._address.is_github and not self.is_version_rejected
+        version = {_VERSION_HEADER: GITHUB_VERSION} if is_pinned else {}
+        return {"authorization": f"Bearer {token}", "accept": accept, **version}
 
     def _reason(self, response: httpx.Response) -> str:
         """Return the message of an error response as a single line, with the API token redacted."""
         parts: list[Any] = []
         with suppress(ValueError, TypeError, msgspec.DecodeError):
             document = msgspec.json.decode(response.read(), type=dict[str, Any])
-            parts = [document.get("message"), document.get("details"), *(document.get("errors") or ())]
+            parts = [document.get("message"), document.get("details")]
+            parts += errors if isinstance(errors := document.get("errors"), list) else [errors]
         texts = (
             part.get("message") or part.get("code") if isinstance(part, dict) else part for part in parts
         )
-        text = ": ".join(str(text) for text in texts if text).replace(self._token.value, "[token]")
+        text = self.token.redact(": ".join(str(text) for text in texts if text))
         return " ".join("".join(c if c.isprintable() else " " for c in text).split())[:MESSAGE_CHARS_MAX]
 
     def _error(self, request: str, response: httpx.Response, reason: str) -> ForgeError:
-        status, token = response.status_code, f"the token from {self._token.source}"
+        status, token = response.status_code, f"the token from {self.token.source}"
         message = f"{self._address.host} returned {status} for {request}" + (f" ({reason})" if reason else "")
         if status >= 500 or status == 408:
             return ForgeUnavailable(f"{message}: try again later")
@@ -242,7 +262,7 @@ class Client:
         try:
             return msgspec.json.decode(body, type=shape)
         except (ValueError, msgspec.DecodeError) as error:
-            cause = str(error).replace(self._token.value, "[token]")
+            cause = self.token.redact(str(error))
         raise ForgeError(
             f"{self._address.host} sent an unexpected response for {path} ({cause}): check `kind` and `url`"
             " under [forge]"

@@ -9,6 +9,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.swarm import config
 from tessera.swarm.forges import tokens
+from tessera.swarm.forges.access import AccessCheck
 from tessera.swarm.forges.client import Client
 from tessera.swarm.forges.gitea import Gitea
 from tessera.swarm.forges.github import GitHub
@@ -17,28 +18,39 @@ from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
 
 def open_forge(settings: config.Forge, env: Mapping[str, str], runtime: Runtime | None = None) -> Forge:
     """Create a forge client without sending a request. Raise `InvalidRequest` if no token is found."""
-    return _adapter(settings, tokens.find(settings, env), runtime or real_runtime())
+    return _connect(settings, env, runtime or real_runtime())[0]
 
 
-def check(settings: config.Forge, env: Mapping[str, str]) -> Iterator[str]:
-    """Check the forge token's permissions, and yield status messages and warnings for the user.
+def check(
+    settings: config.Forge,
+    env: Mapping[str, str],
+    landing: config.Landing | None = None,
+    *,
+    pushes_with_token: bool = False,
+) -> Iterator[str]:
+    """Check the token's permissions and the repository's rules, and yield messages for the user.
 
-    Raise `InvalidRequest` if the token is missing or lacks a required permission.
+    Raise `InvalidRequest`, with one line for each problem, if the swarm could not work.
 
     An unreachable forge causes only a warning, because the swarm can start and retry later.
     """
-    token = tokens.find(settings, env)
-    with closing(_adapter(settings, token, real_runtime())) as forge:
+    forge, client = _connect(settings, env, real_runtime())
+    access = AccessCheck(forge, client, settings)
+    with closing(forge):
         try:
-            warnings = forge.check_access()
-            yield f"forge: {settings.url} as {forge.login()}, with the token from {token.source}"
+            access.run(landing or config.Landing(), env, pushes_with_token=pushes_with_token)
+            account = forge.login() or "an App"
+            yield f"forge: {settings.url} as {account}, with the token from {client.token.source}"
         except ForgeUnavailable as error:
-            warnings = [f"could not check the forge's token: {error}"]
+            access.warnings.append(f"could not check the forge's token: {error}")
         except ForgeError as error:
-            raise InvalidRequest(f"cannot use {settings.url}: {error}") from None
-    yield from (f"warning: {warning}" for warning in warnings)
+            access.errors.append(str(error))
+    yield from (f"warning: {warning}" for warning in access.warnings)
+    if access.errors:
+        raise InvalidRequest("\n  ".join([f"cannot use {settings.url}:", *access.errors]))
 
 
-def _adapter(settings: config.Forge, token: tokens.Token, runtime: Runtime) -> Forge:
+def _connect(settings: config.Forge, env: Mapping[str, str], runtime: Runtime) -> tuple[Forge, Client]:
+    client = Client(settings.address, tokens.find(settings, env), runtime)
     adapter = GitHub if settings.address.is_github else Gitea
-    return adapter(Client(settings.address, token, runtime), settings, runtime)
+    return adapter(client, settings, runtime), client

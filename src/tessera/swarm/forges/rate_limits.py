@@ -15,6 +15,9 @@ from tessera.swarm.forges.model import ForgeUnavailable
 FIRST_WAIT_SECONDS: Final = 60.0  # if the forge names no time; doubles with each refusal in a row
 WAIT_SECONDS_MAX: Final = 3_660.0  # the longest limit applies per hour
 WRITE_BURST: Final = 15  # with one write per second after that, this stays below GitHub's 80 per minute
+# At most 340 in any hour. GitHub allows 500, which include what the account does in a browser.
+CONTENT_BURST: Final = 100
+CONTENT_SECONDS: Final = 15
 
 
 class RateLimits:
@@ -25,18 +28,22 @@ class RateLimits:
         self._lock = threading.Lock()
         self._limited_until = -math.inf
         self._writes_until = -math.inf  # when the writes so far would end if they were evenly spaced
+        self._content_until = -math.inf  # when the budget for creating content is full again
         self._refusals = {False: 0, True: 0}  # of reads and of writes, which have separate secondary limits
 
-    def admit(self, *, is_write: bool) -> None:
+    def admit(self, method: str) -> None:
         """Wait until a request may be sent. Writes are paced, and reads never wait.
 
-        Raise `ForgeUnavailable` while the forge is rate limiting this client.
+        Raise `ForgeUnavailable` while the forge is rate limiting this client, and for a request that creates
+        or edits content if the hourly budget for those is used up.
         """
         self._raise_if_limited()
-        if not is_write:
+        if method == "GET" or not self._write_seconds:
             return
         with self._lock:
             now = self._now()
+            if method in ("POST", "PATCH"):
+                self._spend_content_budget(now)
             self._writes_until = max(self._writes_until, now) + self._write_seconds
             delay = self._writes_until - now - WRITE_BURST * self._write_seconds
         if delay > 0:
@@ -74,6 +81,16 @@ class RateLimits:
                 self._limited_until = max(self._limited_until, until)
         if is_refused:
             raise self._error()
+
+    def _spend_content_budget(self, now: float) -> None:
+        until = max(self._content_until, now) + CONTENT_SECONDS
+        if (seconds := math.ceil(until - now - CONTENT_BURST * CONTENT_SECONDS)) > 0:
+            raise ForgeUnavailable(
+                f"the hourly budget for comments and pull requests on {self._host} is used up: waiting"
+                f" {seconds} s, to stay below its rate limit",
+                seconds,
+            )
+        self._content_until = until
 
     def _now(self) -> float:
         return self._runtime.elapsed_us() / SECOND_US

@@ -4,32 +4,92 @@ from __future__ import annotations
 
 import re
 import subprocess
+import threading
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
+from tessera.core.secret_variables import in_variables
 from tessera.swarm import config
 from tessera.swarm.forge_address import Address
 from tessera.swarm.forges import logins
+from tessera.swarm.forges.model import ForgeUnavailable
 from tessera.swarm.forges.variables import USUAL, for_host
 
 HELPER_SECONDS: Final = 20.0  # for `gh` or a credential helper, which may wait for a locked keyring
 TOKEN_CHARS_MIN: Final = 16  # a shorter value is a placeholder, and may occur in other variables by chance
+RENEWAL_US: Final = 45 * 60 * SECOND_US  # a GitHub App's token lasts an hour, and a push up to ten minutes
+_VALID: Final = re.compile(r"[!-~]+")
 _NO_PROMPTS: Final = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
 
 
-@dataclass(frozen=True)
 class Token:
     """A token, and a description of where it was found."""
 
-    value: str = field(repr=False)
-    source: str
+    def __init__(self, value: str, source: str) -> None:
+        self.source = source
+        self.recent = deque([value], maxlen=8)  # the current value is the last; earlier ones may still work
+
+    @property
+    def value(self) -> str:
+        """The secret to send. Raise `ForgeUnavailable` if it is due for renewal, and that fails."""
+        return self.recent[-1]
+
+    def renew(self, rejected: str) -> bool:
+        """Replace a value that the forge has rejected. Return True if there is now a different one."""
+        return False
+
+    def redact(self, text: str) -> str:
+        """Return `text` without the token."""
+        return re.sub("|".join(map(re.escape, tuple(self.recent))), "[token]", text)
+
+
+class _CommandToken(Token):
+    """A token that `token_command` prints. Threads that need a new one share one run of the command."""
+
+    def __init__(self, command: str, env: Mapping[str, str]) -> None:
+        self._command, self._env, self._lock = command, dict(env), threading.RLock()
+        super().__init__(self._run(), "`token_command`")
+
+    @property
+    def value(self) -> str:
+        with self._lock:
+            if real_runtime().elapsed_us() - self._printed_us >= RENEWAL_US:
+                self.recent.append(self._run())
+            return self.recent[-1]
+
+    def renew(self, rejected: str) -> bool:
+        with self._lock:
+            if self.recent[-1] == rejected:
+                self.recent.append(self._run())
+            return self.recent[-1] != rejected
+
+    def _run(self) -> str:
+        # In the checkout, a relative path could name a script that an agent has changed.
+        value = _output(["/bin/sh", "-c", self._command], "", self._env, directory="/").strip()
+        if not _VALID.fullmatch(value):  # the output is not quoted, because it may contain secrets
+            raise ForgeUnavailable(
+                f"`token_command` under [forge] failed: it must print only the token, and exit with code 0"
+                f" within {HELPER_SECONDS:g} seconds. To see the cause, run it in the directory /"
+            )
+        self._printed_us = real_runtime().elapsed_us()
+        return value
+
+
+_by_command: Final[dict[str, Token]] = {}  # shared by this process's API client, git and redaction
 
 
 def variables(settings: config.Forge) -> tuple[str, ...]:
-    """Return the names of the variables that may hold a forge's token. Agents must not see them."""
-    return tuple(dict.fromkeys(filter(None, (settings.token_env, *USUAL))))
+    """Return the names of the variables that may hold a forge's token. Agents must not see them.
+
+    They include the secrets that `token_command` names, such as `$APP_PRIVATE_KEY`.
+    """
+    named = re.findall(r"\$\{?(\w+)", settings.token_command or "")
+    secrets = (name for name in named if any(in_variables({name: "value"})))
+    return tuple(dict.fromkeys(filter(None, (settings.token_env, *secrets, *USUAL))))
 
 
 def removed(
@@ -51,14 +111,19 @@ def removed(
 
 
 def find(settings: config.Forge, env: Mapping[str, str]) -> Token:
-    """Find the forge's token in the environment, saved logins or git's credential helper.
+    """Get the forge's token from `token_command`, the environment, saved logins or git's credential helper.
 
     Raise `InvalidRequest` if there is no usable token.
     """
+    if command := settings.token_command:
+        try:
+            return _by_command.get(command) or _by_command.setdefault(command, _CommandToken(command, env))
+        except ForgeUnavailable as error:
+            raise InvalidRequest(str(error)) from None
     address = settings.address
     for source, text in _candidates(settings, env):
         if value := text.strip():
-            if not re.fullmatch(r"[!-~]+", value):
+            if not _VALID.fullmatch(value):
                 raise InvalidRequest(
                     f"the token from {source} has a space or an invalid character: replace it"
                 )
@@ -100,12 +165,13 @@ def _is_root(url: str, address: Address) -> bool:
         return False
 
 
-def _output(argv: Sequence[str], stdin: str, env: Mapping[str, str]) -> str:
+def _output(argv: Sequence[str], stdin: str, env: Mapping[str, str], directory: str | None = None) -> str:
     """Run a command without a terminal and return its stdout, or an empty string on any failure."""
     try:
         return subprocess.run(  # noqa: S603
             argv,
             input=stdin.encode(),
+            cwd=directory,
             env=env,
             capture_output=True,
             timeout=HELPER_SECONDS,

@@ -1,9 +1,9 @@
 """Fetch from and push to the git remote that a swarm uses.
 
 Fetches and pushes run in the user's repository, so credentials, URL rewrites and Git LFS work as they do for
-the user. If a swarm runs on several machines, they share agents' commits by pushing them to
-`refs/tessera/finished/COMMIT`. These refs are not branches, so they start no CI run and appear in no branch
-list.
+the user. Without credentials, they use the forge's token. If a swarm runs on several machines, they share
+agents' commits by pushing them to `refs/tessera/finished/COMMIT`. These refs are not branches, so they start
+no CI run and appear in no branch list.
 """
 
 from __future__ import annotations
@@ -11,16 +11,20 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+import shlex
 import threading
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.file_lock import locked
+from tessera.swarm.config import Forge
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone, content_of
-from tessera.swarm.git.command import NETWORK_SECONDS, GitError
+from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError
+from tessera.swarm.git.credentials import Credentials
 from tessera.swarm.git.settings import URL_SECRETS
 
 WORK_REFS: Final = "refs/tessera/finished/"
@@ -29,6 +33,13 @@ WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 _LFS_HOOK: Final = re.compile(rb'#!/bin/sh\n(command -v git-lfs .*\n)?git lfs pre-push "\$@"\s*')
 _CANNOT_CONNECT: Final = re.compile(r"^(fatal: |git \S+ did not finish)", re.MULTILINE)
+_WORKFLOW_REFUSED: Final = re.compile(
+    r"to create or update workflow .* without `workflows?` (scope|permission)"
+)
+_WORKFLOW_ADVICE: Final = {
+    "scope": "add the scope `workflow` to the token (for gh's login: gh auth refresh --scopes workflow)",
+    "permission": "give the token write access to Workflows. The token of GitHub Actions cannot have it",
+}
 
 
 class PushRejected(GitError):
@@ -47,15 +58,26 @@ def is_configured(checkout: Checkout, name: str) -> bool:
     return False
 
 
+def try_push(checkout: Checkout, name: str, branch: str, forge: Forge) -> bool:
+    """Ask the remote `name` to accept a new branch, without creating it. Return True if the token was used.
+
+    Raise `GitError` if the remote is unreachable or denies write access. It does not apply its branch rules.
+    """
+    arguments = (*_PUSH, "--dry-run", "--force", "--", name, f"HEAD:{HEADS}{branch}")
+    with _hiding_credentials():
+        return Credentials(checkout.git, forge).run(lambda git: git.run(*arguments, timeout=NETWORK_SECONDS))
+
+
 class Remote:
     """A remote of the user's repository, given by name or by URL."""
 
-    def __init__(self, checkout: Checkout, clone: Clone, name: str) -> None:
+    def __init__(self, checkout: Checkout, clone: Clone, name: str, forge: Forge | None = None) -> None:
         """Use the remote `name`. Raise `InvalidRequest` unless it is a git remote, a URL or a path."""
         self.name = name
         self._checkout = checkout
         self._clone = clone
         self._git = checkout.git
+        self._credentials = Credentials(checkout.git, forge)
         self._is_configured = is_configured(checkout, name)
         # A URL can contain a token, which must not appear in messages.
         self.label = name if self._is_configured else "the remote"
@@ -68,10 +90,11 @@ class Remote:
         The user's remote-tracking branch is not updated. Raise `GitError` if the remote is unreachable.
         """
         ref = self._fetched_ref(branch)
+        refspec = f"+{HEADS}{branch}:{ref}"
         with locked(self._clone.state / "fetch.lock"):
             try:
                 with _hiding_credentials():
-                    self._git.fetch(self.name, f"+{HEADS}{branch}:{ref}", reflog=True)
+                    self._credentials.run(lambda git: git.fetch(self.name, refspec, reflog=True))
             except GitError as error:
                 if "couldn't find remote ref" in str(error):
                     return None
@@ -91,12 +114,19 @@ class Remote:
         """
         self._clone.export_commit(commit)
         force = [f"--force-with-lease={HEADS}{branch}:{replacing}"] if replacing else []
-        refspec = f"{commit}:{HEADS}{branch}"
-        hooks = not self._clone.is_sandboxed  # a hook may run files that agents have landed
+        arguments = (*force, "--", self.name, f"{commit}:{HEADS}{branch}")
+
+        def with_separate_hook(git: Git) -> None:
+            self._push_lfs_files(commit)
+            self._run_hook(commit, branch)
+            _push(git, *arguments)
+
         with _pushing():
-            if not hooks:
+            if self._clone.is_sandboxed:  # a hook may run files that agents have landed
                 self._push_lfs_files(commit)
-            self._push(*force, "--", self.name, refspec, hooks=hooks)
+                self._push(*arguments)
+            else:
+                self._credentials.run(lambda git: _push(git, *arguments, hooks=True), with_separate_hook)
         with locked(self._clone.state / "fetch.lock"):
             self._git.succeeds("update-ref", "--create-reflog", self._fetched_ref(branch), commit)
 
@@ -113,10 +143,7 @@ class Remote:
 
         The standard Git LFS hook does not count, because Tessera uploads LFS files itself.
         """
-        hook = self._checkout.hooks_directory() / "pre-push" if self._clone.is_sandboxed else None
-        if hook is None or not os.access(hook, os.X_OK):
-            return False
-        return not _LFS_HOOK.fullmatch(content_of(hook))
+        return self._clone.is_sandboxed and self._hook() is not None
 
     def last_dropped_commit(self, branch: str, local: str, remote: str) -> str | None:
         """Return the newest local commit that was removed from the remote branch, as by a force push.
@@ -158,42 +185,70 @@ class Remote:
     def fetch_work(self, commit: str) -> bool:
         """Fetch a commit that another machine has pushed. Return False if that fails."""
         with self._work_fetches, suppress(GitError):
-            self._git.fetch(self.name, WORK_REFS + commit)
+            self._credentials.run(lambda git: git.fetch(self.name, WORK_REFS + commit))
         return self._clone.import_commit(commit)
 
     def delete_work(self, commits: Collection[str]) -> bool:
         """Delete the remote refs that shared `commits` with other machines. Return False if that fails."""
-        refspecs = [f":{WORK_REFS}{commit}" for commit in commits]
-        return not refspecs or self._git.succeeds(*_PUSH, "--", self.name, *refspecs, timeout=NETWORK_SECONDS)
+        try:
+            if commits:
+                self._push("--", self.name, *(f":{WORK_REFS}{commit}" for commit in commits))
+        except GitError:
+            return False
+        return True
 
     def delete_branch(self, branch: str, commit: str) -> None:
         """Delete `branch` on the remote, provided that it still points to `commit`. Ignore failures."""
         lease = f"--force-with-lease={HEADS}{branch}:{commit}"
-        self._git.succeeds(*_PUSH, lease, "--", self.name, f":{HEADS}{branch}", timeout=NETWORK_SECONDS)
+        with suppress(GitError):
+            self._push(lease, "--", self.name, f":{HEADS}{branch}")
         with locked(self._clone.state / "fetch.lock"):
             self._git.succeeds("update-ref", "-d", self._fetched_ref(branch))
 
-    def _push(self, *arguments: str, hooks: bool = False) -> None:
-        """Run `git push`, and retry once if it fails with "cannot lock ref".
+    def _push(self, *arguments: str) -> None:
+        self._credentials.run(lambda git: _push(git, *arguments))
 
-        Over HTTP, git resends a request whose response was lost. The remote rejects the duplicate with that
-        error, even though the first request succeeded.
-        """
-        try:
-            self._git.run(*_PUSH, *arguments, hooks=hooks, timeout=NETWORK_SECONDS)
-        except GitError as error:
-            if "cannot lock ref" not in str(error):
-                raise
-            self._git.run(*_PUSH, *arguments, hooks=hooks, timeout=NETWORK_SECONDS)
+    def _hook(self) -> Path | None:
+        """Return the user's `pre-push` hook, unless it is missing or only uploads Git LFS files."""
+        hook = self._checkout.hooks_directory() / "pre-push"
+        return hook if os.access(hook, os.X_OK) and not _LFS_HOOK.fullmatch(content_of(hook)) else None
+
+    def _run_hook(self, commit: str, branch: str) -> None:
+        """Run the user's `pre-push` hook as `git push` would, but without the forge's token."""
+        if hook := self._hook():
+            url = self._git.text("ls-remote", "--get-url", "--", self.name)
+            before = self._git.resolve(self._fetched_ref(branch)) or "0" * len(commit)
+            self._credentials.without_tokens().run(
+                *("-c", f"alias.pre-push=!{shlex.quote(str(hook))}", "pre-push", self.name, url),
+                stdin=f"{commit} {commit} {HEADS}{branch} {before}\n".encode(),
+                hooks=True,
+                timeout=NETWORK_SECONDS,
+            )
 
     def _push_lfs_files(self, commit: str) -> None:
         """Upload a commit's Git LFS files, as the `pre-push` hook would."""
         if any((self._clone.lfs_store / "objects").glob("*")):
-            self._git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
+            self._credentials.run(
+                lambda git: git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
+            )
 
     def _fetched_ref(self, branch: str) -> str:
         """Return the local ref that tracks the remote's `branch`. Its reflog lists the earlier tips."""
         return FETCHED_REFS + hashlib.sha256(f"{self.name} {branch}".encode()).hexdigest()[:12]
+
+
+def _push(git: Git, *arguments: str, hooks: bool = False) -> None:
+    """Run `git push`, and retry once if it fails with "cannot lock ref".
+
+    Over HTTP, git resends a request whose response was lost. The remote rejects the duplicate with that
+    error, even though the first request succeeded.
+    """
+    try:
+        git.run(*_PUSH, *arguments, hooks=hooks, timeout=NETWORK_SECONDS)
+    except GitError as error:
+        if "cannot lock ref" not in str(error):
+            raise
+        git.run(*_PUSH, *arguments, hooks=hooks, timeout=NETWORK_SECONDS)
 
 
 @contextmanager
@@ -205,6 +260,9 @@ def _pushing() -> Iterator[None]:
     except GitError as error:
         if _CANNOT_CONNECT.search(str(error)):
             raise
+        if refused := _WORKFLOW_REFUSED.search(str(error)):
+            advice = _WORKFLOW_ADVICE[refused[1]]
+            raise PushRejected(f"{error}\nTo push changes to .github/workflows, {advice}") from None
         raise PushRejected(error) from None
 
 

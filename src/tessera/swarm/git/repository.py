@@ -57,7 +57,7 @@ class Repository:
                 f"cannot create the private clone in which agents work: {error}."
                 " Free some disk space, or set XDG_STATE_HOME to another directory"
             ) from error
-        self.remote = Remote(checkout, clone, self.landing.push) if self.landing.push else None
+        self.remote = Remote(checkout, clone, self.landing.push, self._forge) if self.landing.push else None
         self.lands_elsewhere = False  # True if this machine may have no merge queue for its finished work
         self._target = self.landing.into
 

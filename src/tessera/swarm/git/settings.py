@@ -100,13 +100,17 @@ def words_of_command(key: str, value: str) -> list[str]:
     Return an empty list if the setting `key` does not hold a command.
     """
     kinds = (_FILTER, _MERGE_DRIVER, _PROGRAM, _COMMAND, _CREDENTIAL_HELPER, _TRANSFER)
-    if not any(kind.fullmatch(key) for kind in kinds):
-        return []
-    words = [value, *_WORD.findall(value)]
-    with suppress(ValueError):
-        words += shlex.split(value.removeprefix("!"))
+    words = words_of(value) if any(kind.fullmatch(key) for kind in kinds) else []
     # `$PWD/script` and `$(git rev-parse --show-toplevel)/script` start at the checkout.
     return [*words, *(word.partition("/")[2] for word in words if word.startswith(("$", "/")))]
+
+
+def words_of(command: str) -> list[str]:
+    """Return a shell command, followed by the parts of it that may be file paths."""
+    words = [command, *_WORD.findall(command)]
+    with suppress(ValueError):
+        words += shlex.split(command.removeprefix("!"))
+    return words
 
 
 def formatted(settings: Iterable[Setting]) -> bytes:

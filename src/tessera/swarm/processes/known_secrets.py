@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.agent_programs import PROGRAMS
+from tessera.core.errors import InvalidRequest
 from tessera.core.secret_variables import in_variables, is_path
 from tessera.swarm.forges import tokens
 from tessera.swarm.processes import environment, program_settings
@@ -40,6 +41,9 @@ def of_worker(spec: WorkerSpec, store_env: Mapping[str, str] | None = None) -> I
     yield from in_variables(env)
     if spec.forge is not None:
         yield from (env[name] for name in tokens.variables(spec.forge) if name in env)
+        if spec.forge.token_command:
+            with suppress(InvalidRequest):  # the next request to the forge reports it
+                yield from tuple(tokens.find(spec.forge, os.environ).recent)
     for program in PROGRAMS.values():
         yield from _in_settings(program_settings.read(program, env))
         yield from in_env_files(program.config_directory(env), [".env"])

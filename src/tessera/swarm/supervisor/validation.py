@@ -6,11 +6,19 @@ import os
 import re
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EFFECT_CLASSES
 from tessera.swarm.config import FILE, Swarm
+from tessera.swarm.git import remote
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.credentials import NO_LOGIN
+from tessera.swarm.git.settings import words_of
 from tessera.swarm.runners import missing_access
 from tessera.swarm.runners.programs import program
 
@@ -18,6 +26,15 @@ if TYPE_CHECKING:
     from tessera.plans.tasks import PlannedTask
 
 _PLAIN_NAME: Final = re.compile(r"\w[\w.-]*")  # not a path, an assignment or other shell syntax
+_PUSH_DENIED: Final = re.compile(r"returned error: 403|Permission (to \S+ )?denied|marked as read only")
+_PUSH_ADVICE: Final = (
+    "Git's credentials, or the forge's token if git has none, need write access to the repository. A token"
+    " needs {}."
+)
+_GITHUB_PUSH: Final = (
+    'the scope `repo` (classic), "Contents: Read and write" (fine-grained, App) or `contents: write`'
+    " (Actions)"
+)
 
 
 def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
@@ -40,16 +57,40 @@ def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
             raise InvalidRequest(f"{FILE}: command: {name} is not installed, or not in the PATH")
 
 
-def require_forge(swarm: Swarm, env: Mapping[str, str], say: Callable[[str], object]) -> None:
-    """Check the access token for the swarm's forge (such as GitHub), if the swarm uses one.
+def require_forge(
+    swarm: Swarm, checkout: Checkout, env: Mapping[str, str], say: Callable[[str], object]
+) -> None:
+    """Check that git can push, and that the token and rules of the swarm's forge allow its work.
 
-    Raise `InvalidRequest` if the token is missing or lacks access.
+    Raise `InvalidRequest` with all problems that were found.
     """
-    if swarm.forge is not None and swarm.forge.is_polled:
-        from tessera.swarm.forges import connect
+    if (forge := swarm.forge) is None:
+        return
+    from tessera.swarm.forges import access, connect
 
-        for message in connect.check(swarm.forge, env):
+    _require_outside(forge.token_command or "", checkout.root)
+    landing, problems, uses_token = swarm.landing, [], False
+    if landing.push:
+        landing = replace(landing, into=landing.into or checkout.current_branch())
+    try:
+        uses_token = bool(
+            landing.push and remote.try_push(checkout, landing.push, access.PROBE_BRANCH, forge)
+        )
+    except GitError as error:
+        if NO_LOGIN.search(str(error)) or _PUSH_DENIED.search(str(error)):
+            needed = _GITHUB_PUSH if forge.address.is_github else "the scope write:repository"
+            problems.append(f"git cannot push:\n{error}\n{_PUSH_ADVICE.format(needed)}")
+        else:
+            say(f"warning: could not check that git can push: {error}")
+    try:
+        for message in (
+            connect.check(forge, env, landing, pushes_with_token=uses_token) if forge.is_polled else ()
+        ):
             say(message)
+    except InvalidRequest as error:
+        problems.insert(0, error.detail)
+    if problems:
+        raise InvalidRequest("\n".join(problems))
 
 
 def require_agents_for(tasks: Sequence[PlannedTask], swarm: Swarm) -> None:
@@ -73,3 +114,14 @@ def _is_shell_command(name: str) -> bool:
     """Return True if a name is a program, or a builtin or keyword of the shell."""
     argv = ["/bin/sh", "-c", 'command -v "$0"', name]
     return subprocess.run(argv, capture_output=True, check=False).returncode == 0  # noqa: S603
+
+
+def _require_outside(token_command: str, root: Path) -> None:
+    """Raise `InvalidRequest` if the command names a path in the checkout, where agents' work lands."""
+    for word in words_of(token_command)[1:]:
+        path = Path("/", os.path.expanduser(os.path.expandvars(word)))
+        if any(Path(os.path.realpath(step)).is_relative_to(root) for step in (path, *path.parents)):
+            raise InvalidRequest(
+                f"{FILE}: `token_command` uses {path}. Agents can change the repository's files, and the"
+                f" command runs outside the sandbox: move the file out of {root}"
+            )

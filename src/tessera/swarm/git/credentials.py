@@ -1,0 +1,69 @@
+"""Let git log in with the forge's token if it has no credentials of its own.
+
+A credential helper for the forge's origin reads the token from the environment of that one command. The
+user's helpers are turned off for the command, because git would ask them to store the token.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.swarm.config import Forge
+from tessera.swarm.forges import tokens
+from tessera.swarm.forges.model import ForgeUnavailable
+from tessera.swarm.git.command import Git, GitError
+
+NO_LOGIN: Final = re.compile(
+    r"(could not read (Username|Password)|Authentication failed|Git credentials) for"
+)
+_VARIABLE: Final = "TESSERA_GIT_TOKEN"
+_HELPER: Final = f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "${_VARIABLE}"; }}; f"""
+
+
+class Credentials:
+    """Runs git commands that connect to a remote."""
+
+    def __init__(self, git: Git, forge: Forge | None) -> None:
+        self._git, self._forge = git, forge
+        self._token: tokens.Token | None = None
+
+    def run(
+        self, command: Callable[[Git], object], with_token: Callable[[Git], object] | None = None
+    ) -> bool:
+        """Call `command`, and again with the token if the forge asks for a login. Return True in that case.
+
+        If `command` runs hooks, which would inherit the token, pass a replacement for it as `with_token`.
+        """
+        try:
+            command(self._git)
+        except GitError as error:
+            forge = self._forge
+            if forge is None or not NO_LOGIN.search(str(error)) or forge.address.host not in str(error):
+                raise
+            try:
+                self._run_with_token(with_token or command, forge)
+            except (InvalidRequest, ForgeUnavailable) as cause:
+                raise GitError(f"{error}\n{cause}") from None
+            return True
+        return False
+
+    def without_tokens(self) -> Git:
+        """Return a git runner whose environment has none of the forge's tokens."""
+        return replace(self._git, env=tokens.removed(self._forge, self._git.env, os.environ))
+
+    def _run_with_token(self, command: Callable[[Git], object], forge: Forge) -> None:
+        token = self._token = self._token or tokens.find(forge, os.environ)
+        address, value = forge.address, token.value
+        origin = f"{'https' if address.is_github_cloud else address.scheme}://{address.host}"
+        git = replace(self._git, settings=("credential.helper=", f"credential.{origin}.helper={_HELPER}"))
+        try:
+            command(replace(git, env={**git.env, _VARIABLE: value}))
+        except GitError as error:
+            if not (NO_LOGIN.search(str(error)) and token.renew(value)):
+                raise GitError(token.redact(str(error))) from None
+            command(replace(git, env={**git.env, _VARIABLE: token.value}))
