@@ -121,6 +121,17 @@ class GiteaTeam(Team):
             self._labels[name] = self.call("POST", "labels", name=name, color="#336699")["id"]
         return self._labels[name]
 
+    def rename_label(self, old: str, new: str) -> None:
+        self._labels[new] = self._labels.pop(old)
+        self.call("PATCH", f"labels/{self._labels[new]}", name=new)
+
+    def requested_reviewers(self, number: int) -> list[str]:
+        latest = {review["user"]["login"]: review["state"] for review in self.reviews(number)}
+        return [login for login, state in latest.items() if state == "REQUEST_REVIEW"]
+
+    def _line_fields(self, line: int) -> Json:
+        return {"old_position" if line < 0 else "new_position": abs(line)}
+
     def add_dependency(self, number: int, *, blocked_by: int) -> None:
         owner, repo = self.repository.split("/")
         self.call("POST", f"issues/{number}/dependencies", owner=owner, repo=repo, index=blocked_by)
@@ -150,6 +161,11 @@ class GiteaTeam(Team):
         until(is_merged)
 
     def finish_ci(self, commit: str, *, passed: bool = True, log: str = "ok") -> None:
+        self.finish_job(commit, "success" if passed else "failure", log)
+
+    def finish_job(self, commit: str, conclusion: str, log: str = "ok") -> None:
+        """End a commit's next job with "success", "failure", "cancelled" or "skipped"."""
+
         def has_started() -> bool:
             while not self._jobs.get(commit) and (task := self._as_runner("FetchTask").get("task")):
                 self._jobs.setdefault(task["context"]["sha"], []).append(task["id"])
@@ -159,7 +175,7 @@ class GiteaTeam(Team):
         job, now = self._jobs[commit].pop(), datetime.now(UTC).isoformat()
         rows = [{"time": now, "content": line} for line in log.splitlines()]
         self._as_runner("UpdateLog", taskId=job, rows=rows, noMore=True)
-        result = "RESULT_SUCCESS" if passed else "RESULT_FAILURE"
+        result = f"RESULT_{conclusion.upper()}"
         step = {"result": result, "startedAt": now, "stoppedAt": now, "logLength": len(rows)}
         self._as_runner("UpdateTask", state={"id": job, "result": result, "stoppedAt": now, "steps": [step]})
 

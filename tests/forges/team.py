@@ -20,7 +20,7 @@ TOKEN_VARIABLE = "FORGE_TEST_TOKEN"
 Json = dict[str, Any]
 Files = Mapping[str, str | None]  # by path; None deletes the file
 Verdict = Literal["approved", "changes_requested", "commented"]
-LineComment = tuple[str, int, str]  # path, line of the new file, text
+LineComment = tuple[str, int, str]  # path, line (negative in the old file), text
 
 
 class Team(ABC):
@@ -93,9 +93,17 @@ class Team(ABC):
         """Remove a label."""
         self.call("DELETE", f"issues/{number}/labels/{self._label_key(name)}")
 
+    @abstractmethod
+    def rename_label(self, old: str, new: str) -> None:
+        """Rename a label, which stays on its issues."""
+
     def comment(self, number: int, body: str, *, by: str = "maintainer") -> int:
         """Comment on an issue or a pull request, and return the comment's id."""
         return self.call("POST", f"issues/{number}/comments", by, body=body)["id"]
+
+    def edit_comment(self, comment_id: int, body: str) -> None:
+        """Replace a comment's text."""
+        self.call("PATCH", f"issues/comments/{comment_id}", body=body)
 
     def delete_comment(self, comment_id: int) -> None:
         """Delete a comment."""
@@ -150,12 +158,22 @@ class Team(ABC):
         commit: str | None = None,
     ) -> int:
         """Review a pull request, by default at its current head, and return the review's id."""
-        approve, line_key = ("APPROVED", "new_position") if self.kind == "gitea" else ("APPROVE", "line")
+        approve = "APPROVED" if self.kind == "gitea" else "APPROVE"
         event = {"approved": approve, "changes_requested": "REQUEST_CHANGES", "commented": "COMMENT"}[verdict]
-        comments = [{"path": path, line_key: line, "body": text} for path, line, text in lines]
         commit = commit or self.pull(number)["head"]["sha"]
-        fields = dict(event=event, body=body, commit_id=commit, comments=comments)
+        fields = dict(event=event, body=body, commit_id=commit, comments=self._line_comments(lines))
         return self.call("POST", f"pulls/{number}/reviews", by, **fields)["id"]
+
+    def _line_comments(self, lines: Sequence[LineComment]) -> list[Json]:
+        return [dict(path=path, body=text, **self._line_fields(line)) for path, line, text in lines]
+
+    @abstractmethod
+    def _line_fields(self, line: int) -> Json:
+        """Return the fields that place a comment on a line."""
+
+    @abstractmethod
+    def requested_reviewers(self, number: int) -> list[str]:
+        """Return the accounts that have been asked for a review, and have not submitted one since."""
 
     def dismiss(self, number: int, review_id: int) -> None:
         """Dismiss a review."""

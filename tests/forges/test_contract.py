@@ -120,7 +120,9 @@ def _use_pull_requests(team: Team, forge: Forge) -> None:
     until(lambda: _succeeds(lambda: forge.merge(pull.number, head, "squash", "Fix it\n\nTask: fix")))
     merged = forge.pull_request(pull.number)
     assert (merged.state, merged.merged_by, merged.merge_commit) == ("merged", "bot", team.fetch()["main"])
-    assert team.git("log", "-1", "--format=%B", "origin/main").startswith("Fix it\n\nTask: fix")
+    assert team.git("log", "-1", "--format=%B", "origin/main").startswith(
+        f"Fix (#{pull.number})\n\nTask: fix"
+    )
     forge.close_pull_request(pull.number)
     team.git("push", "--quiet", team.git_url(), f":{BRANCH}")
     found = forge.find_pull_request(BRANCH, "main")

@@ -33,15 +33,16 @@ def test_an_administrators_token_does_not_bypass_the_branchs_rules(github_team, 
 @pytest.mark.parametrize(
     ("first", "later", "states"),
     [
-        ("failure", {"workflow": 2}, ["failed", "passed"]),
+        ("failure", {"name": "lint"}, ["failed", "passed"]),
         ("failure", {"event": "pull_request"}, ["failed", "passed"]),
-        ("failure", {"trigger": 2}, ["passed"]),
+        ("failure", {}, ["passed"]),
         ("cancelled", {"event": "pull_request"}, ["passed"]),
     ],
 )
 def test_a_job_supersedes_only_its_own_earlier_runs(github_team, forge, first, later, states):
     repository = github_team.server.repository
     commit = repository.branches["main"]
-    repository.finish_job(repository.queue_job(commit), first, "")
-    repository.finish_job(repository.queue_job(commit, **later), "success", "")
+    for workflow, conclusion in (({}, first), (later, "success")):
+        run = repository.queue_workflow(commit, **{"name": "ci", **workflow})
+        repository.finish_job(repository.queue_job(run), conclusion)
     assert [check.state for check in forge.checks(commit)] == states

@@ -133,13 +133,37 @@ def _component(reference: str) -> Json:
     return _resolved(_description()["components"][section][name])
 
 
+def _form(forms: list[Json], value: Any) -> Json:
+    """Choose among a schema's alternatives: the first that fits a value, preferably without placeholders."""
+    if not isinstance(value, dict):
+        return next((form for form in forms if "type" not in form), forms[0])
+    objects = [form for form in map(_combined, forms) if form.get("type") == "object"] or forms
+    fitting = [form for form in objects if _fits(form.get("properties", {}), value)]
+    complete = [form for form in fitting if value.keys() >= set(form.get("required", ()))]
+    return (complete or fitting or objects)[0]
+
+
+def _fits(properties: Json, value: Json) -> bool:
+    return all(
+        name in properties and each in properties[name].get("enum", [each]) for name, each in value.items()
+    )
+
+
+def _combined(schema: Json) -> Json:
+    """Merge the parts of an `allOf` into one schema for objects."""
+    if not (parts := schema.get("allOf")) or len(parts) == 1:
+        return schema
+    properties = {name: each for part in parts for name, each in part.get("properties", {}).items()}
+    required = [name for part in parts for name in part.get("required", ())]
+    return {"type": "object", "properties": properties, "required": required}
+
+
 def _filled(schema: Json, value: Any) -> Any:
-    """Complete a value with placeholders for its required fields. Of several forms, use the first."""
+    """Complete a value with placeholders for its required fields."""
     if value is None or (value is _MISSING and schema.get("nullable")):
         return None
     if forms := schema.get("anyOf") or schema.get("oneOf") or schema.get("allOf"):
-        kind = "object" if isinstance(value, dict) else None
-        return _filled(next((form for form in forms if form.get("type") == kind), forms[0]), value)
+        return _filled(_form(forms, value), value)
     if value is _MISSING:
         value = schema.get("enum", [_FORMATS.get(schema.get("format"), _EMPTY[schema["type"]])])[0]
     if isinstance(value, list):

@@ -1,89 +1,40 @@
-"""The state of the fake's repository, and GitHub's operations on it.
+"""GitHub's operations on the fake's repository: accounts, issues, pull requests and pushes.
 
 A method is named after its `operationId`. It returns only the fields that have a meaning here.
 """
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
-from itertools import count
-from pathlib import Path
+from collections.abc import Sequence
 from typing import Any
 
 import httpx
 
-from tests.forges.github.storage import Storage
+from tests.forges.github.merges import Merges
+from tests.forges.github.state import Item, Refusal
 from tests.forges.team import ROLES, Json
 
 BODY_CHARS_MAX, TITLE_CHARS_MAX = 65_536, 256
-_CLOSES = re.compile(r"\b(?:close[sd]?|fix(?:e[sd])?|resolve[sd]?):? +(?:([\w.-]+/[\w.-]+))?#(\d+)", re.I)
+COPILOT = "copilot-pull-request-reviewer[bot]"
 _REVIEW_STATES = {"APPROVE": "APPROVED", "REQUEST_CHANGES": "CHANGES_REQUESTED", "COMMENT": "COMMENTED"}
-_ASSOCIATIONS = {"admin": "OWNER", "write": "COLLABORATOR", "read": "NONE"}
 # Method names that differ from the `operationId`, which would be unwieldy.
 _ALIASES = {
     "actions/download-job-logs-for-workflow-run": "job_log",
-    "actions/list-workflow-runs-for-repo": "workflow_runs",
     "repos/create-for-authenticated-user": "repos_create",
     "repos/get-collaborator-permission-level": "repos_get_permission",
     "repos/get-combined-status-for-ref": "repos_get_status",
 }
 
 
-class Refusal(Exception):
-    """An error response."""
-
-    def __init__(self, status: int, message: str, detail: str = "") -> None:
-        self.status = status
-        self.fields: Json = {"message": message, "documentation_url": "https://example.org/rest"}
-        if detail:
-            self.fields["errors"] = [{"code": "custom", "message": detail}]
-
-
-@dataclass
-class Item:
-    """An issue, or a pull request if it has a `branch`."""
-
-    fields: Json  # those that both kinds have
-    blocked_by: list[Item] = field(default_factory=list)
-    events: list[Json] = field(default_factory=list)
-    branch: str = ""
-    base: str = ""
-    head: str = ""
-    draft: bool = False
-    merge: Json = field(default_factory=dict)
-    test_merges: dict[tuple[str, str], str | None] = field(default_factory=dict)  # by base and head
-    reviews: list[Json] = field(default_factory=list)
-    line_comments: list[Json] = field(default_factory=list)
-
-    @property
-    def is_open(self) -> bool:
-        return self.fields["state"] == "open"
-
-
-class Repository:
+class Repository(Merges):
     """The repository `maintainer/NAME`, which is public."""
-
-    def __init__(self, directory: Path, origin: str, name: str, clock: Callable[[], float]) -> None:
-        self.storage, self.origin, self.full_name = Storage(directory), origin, f"maintainer/{name}"
-        self.permissions = {"maintainer": "admin"}
-        self.options: Json = dict.fromkeys(["has_issues", "allow_squash_merge", "allow_merge_commit"], True)
-        self.options |= dict(allow_rebase_merge=True, delete_branch_on_merge=False, archived=False)
-        self.protection: Json = {}  # of `main`
-        self.branches: dict[str, str] = {}
-        self.items: dict[int, Item] = {}
-        self.comments: dict[int, tuple[Item, Json]] = {}
-        self.statuses: dict[str, dict[str, Json]] = {}  # by commit and name
-        self.check_runs: list[Json] = []
-        self.suites: dict[tuple[str, int, str, int], int] = {}  # ids by commit, workflow, event and trigger
-        self.logs: dict[int, str] = {}
-        self._clock, self._ids, self._user = clock, count(5_000_000_000), ""
-        self._pushed_at = self._now()
 
     def perform(self, operation: str, user: str, arguments: Json) -> tuple[int, Any]:
         """Run an operation, and return its status and fields. An unmodelled argument raises `TypeError`."""
+        if status := self.unavailable.get(operation):
+            raise Refusal(status, "Not Found" if status == 404 else "Resource not accessible")
         method = getattr(self, _ALIASES.get(operation, re.sub("[/-]", "_", operation)))
         arguments = {name: value for name, value in arguments.items() if name not in ("page", "per_page")}
         if "repo" in arguments and f"{arguments.pop('owner')}/{arguments.pop('repo')}" != self.full_name:
@@ -98,36 +49,6 @@ class Repository:
         self._user = user
         result = method(**arguments)
         return result if isinstance(result, tuple) else (200, result)
-
-    def _now(self) -> str:
-        return datetime.fromtimestamp(self._clock(), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-    def _account(self, login: str) -> Json:
-        return {"login": login, "id": ROLES.index(login) + 1, "type": "User"}
-
-    def _authored(self, body: str | None, **fields: Any) -> Json:
-        association = _ASSOCIATIONS[self.permissions.get(self._user, "read")]
-        author = dict(user=self._account(self._user), author_association=association)
-        return dict(id=next(self._ids), body=body, **author, **fields)
-
-    def _times(self) -> Json:
-        return dict(created_at=self._now(), updated_at=self._now())
-
-    def _change(self, item: Item, **fields: Any) -> None:
-        if fields.get("state", item.fields["state"]) != item.fields["state"]:
-            fields["closed_at"] = self._now() if fields["state"] == "closed" else None
-            event = "closed" if fields["closed_at"] else "reopened"
-            item.events.append(dict(id=next(self._ids), event=event, created_at=self._now()))
-        item.fields |= {**fields, "updated_at": self._now()}
-
-    def _needs_write(self, unless_author_of: Json | None = None) -> None:
-        author = unless_author_of and unless_author_of["user"]["login"]
-        if self._user not in self.permissions and self._user != author:
-            raise Refusal(403, "Must have push access to repository")
-
-    def _needs_admin(self) -> None:
-        if self.permissions.get(self._user) != "admin":
-            raise Refusal(404, "Not Found")
 
     # Accounts and settings.
 
@@ -161,16 +82,26 @@ class Repository:
 
     def repos_get_permission(self, username: str) -> Json:
         self._needs_write()
+        if username.endswith("[bot]"):  # an App has permissions, but no role
+            return dict(permission="none", role_name="", user=self._account(username))
         if username not in ROLES:
             raise Refusal(404, f"{username} is not a user")
         level = self.permissions.get(username, "read")
         return dict(permission=level, role_name=level, user=self._account(username))
 
-    def repos_update_branch_protection(self, branch: str, **rules: Any) -> Json:
-        self._needs_admin()
-        assert branch == "main"
-        self.protection = rules
-        return {}
+    def issues_list_assignees(self) -> list[Json]:
+        return [self._account(login) for login in self.permissions if not login.endswith("[bot]")]
+
+    def graphql(self, query: str, user: str) -> Json:
+        """Respond to the GraphQL queries that Tessera sends. The OpenAPI description does not cover them."""
+        if query == "{ viewer { login } }":
+            return {"data": {"viewer": {"login": user}}}
+        owner, name = self.full_name.split("/")
+        start = re.escape(f'{{ repository(owner: "{owner}", name: "{name}") {{ pullRequest(number: ')
+        match = re.fullmatch(start + r"(\d+)\) { isMergeQueueEnabled } } }", query)
+        assert match, f"unknown query {query}"
+        is_enabled = bool(self._parameters(self.items[int(match[1])], "merge_queue"))
+        return {"data": {"repository": {"pullRequest": {"isMergeQueueEnabled": is_enabled}}}}
 
     # Issues and comments.
 
@@ -227,16 +158,26 @@ class Repository:
 
     def issues_add_labels(self, item: Item, labels: list[str]) -> list[Json]:
         self._needs_write()
-        names = dict.fromkeys([*(label["name"] for label in item.fields["labels"]), *labels])
-        self._change(item, labels=[{"name": name} for name in names])
+        added = [self.labels.setdefault(name.lower(), dict(id=next(self._ids), name=name)) for name in labels]
+        self._change(item, labels=list({each["id"]: each for each in item.fields["labels"] + added}.values()))
         return item.fields["labels"]
 
     def issues_remove_label(self, item: Item, name: str) -> list[Json]:
         self._needs_write()
-        if {"name": name} not in item.fields["labels"]:
+        if (label := self.labels.get(name.lower())) not in item.fields["labels"]:
             raise Refusal(404, "Label does not exist")
-        self._change(item, labels=[label for label in item.fields["labels"] if label["name"] != name])
+        self._change(item, labels=[each for each in item.fields["labels"] if each is not label])
         return item.fields["labels"]
+
+    def issues_list_labels_for_repo(self) -> list[Json]:
+        return list(self.labels.values())
+
+    def issues_update_label(self, name: str, new_name: str) -> Json:
+        """Rename a label. Its issues do not count as updated."""
+        self._needs_write()
+        label = self.labels[new_name.lower()] = self.labels.pop(name.lower())
+        label["name"] = new_name
+        return label
 
     def issues_add_blocked_by_dependency(self, item: Item, issue_id: int) -> tuple[int, Json]:
         self._needs_write()
@@ -288,7 +229,10 @@ class Repository:
         }
         commit = item.merge.get("commit") or next(reversed(item.test_merges.values()), None)
         merge = dict(merged_at=item.merge.get("merged_at"), merge_commit_sha=commit)
-        return item.fields | ends | merge | {"draft": item.draft}
+        if not self.reports_merge_commits:
+            merge["merge_commit_sha"] = None  # this version of the description requires the field
+        reviewers = [self._account(login) for login in item.requested_reviewers]
+        return item.fields | ends | merge | dict(draft=item.draft, requested_reviewers=reviewers)
 
     def pulls_list(
         self, state: str = "open", head: str = "", base: str = "", sort: str = "created", direction: str = ""
@@ -319,7 +263,11 @@ class Repository:
         mergeable, state = None, "unknown"
         if item.is_open and ends in item.test_merges:
             mergeable = item.test_merges[ends] is not None
-            state = "blocked" if self._unmet_rule(item) else "clean"
+            state = (
+                "blocked"
+                if item.draft or self._unmet_protection(item) or self._unmet_ruleset(item)
+                else "clean"
+            )
             state = "dirty" if not mergeable else "behind" if self._is_behind(item) else state
         fields = self._pull(item) | dict(mergeable=mergeable, mergeable_state=state, merged=bool(item.merge))
         if item.is_open and ends not in item.test_merges:
@@ -339,12 +287,38 @@ class Repository:
         commit = commit_id or item.head
         review = self._authored(body, state=_REVIEW_STATES[event], commit_id=commit, submitted_at=self._now())
         item.reviews.append(review)
+        item.requested_reviewers = [login for login in item.requested_reviewers if login != self._user]
         for one in comments:
-            place = dict(path=one["path"], line=one["line"], original_line=one["line"], side="RIGHT")
+            side = one.get("side", "RIGHT")
+            place = dict(path=one["path"], line=one["line"], original_line=one["line"], side=side)
+            place["diff_hunk"] = self.storage.hunk(self.branches[item.base], commit, one["path"])
             origin = dict(pull_request_review_id=review["id"], commit_id=commit, original_commit_id=commit)
             item.line_comments.append(self._authored(one["body"], **place, **origin, **self._times()))
+            item.has_open_threads = True
+            if self._user == COPILOT:
+                item.line_comments[-1]["user"] = self._account("Copilot")
         self._change(item)
         return review
+
+    def pulls_create_reply_for_review_comment(
+        self, item: Item, comment_id: int, body: str
+    ) -> tuple[int, Json]:
+        """Reply in a thread. GitHub files the reply under a new review without text."""
+        (parent,) = (comment for comment in item.line_comments if comment["id"] == comment_id)
+        links = dict(pull_request_review_id=self.pulls_create_review(item, "COMMENT")["id"])
+        links["in_reply_to_id"] = parent.get("in_reply_to_id", comment_id)
+        item.line_comments.append(parent | self._authored(body, **links, **self._times()))
+        return 201, item.line_comments[-1]
+
+    def pulls_request_reviewers(self, item: Item, reviewers: list[str]) -> tuple[int, Json]:
+        self._needs_write()
+        if item.fields["user"]["login"] in reviewers:
+            raise Refusal(422, "Review cannot be requested from pull request author.")
+        if not set(reviewers) <= self.permissions.keys():
+            raise Refusal(422, "Reviews may only be requested from collaborators.")
+        item.requested_reviewers = list(dict.fromkeys(item.requested_reviewers + reviewers))
+        self._change(item)
+        return 201, self._pull(item)
 
     def pulls_list_reviews(self, item: Item) -> list[Json]:
         return item.reviews
@@ -359,86 +333,22 @@ class Repository:
         self._change(item)
         return review
 
-    def _is_behind(self, item: Item) -> bool:
-        is_strict = item.base == "main" and (self.protection.get("required_status_checks") or {}).get(
-            "strict"
-        )
-        return bool(is_strict) and not self.storage.contains(item.head, self.branches[item.base])
-
-    def _unmet_rule(self, item: Item) -> str | None:
-        if item.draft:
-            return "Pull Request is still a draft"
-        rules = self.protection if item.base == "main" else {}
-        if reviews := rules.get("required_pull_request_reviews"):
-            counted = [r for r in item.reviews if r["user"]["login"] in self.permissions]
-            states = list(
-                {r["user"]["id"]: r["state"] for r in counted if r["state"] != "COMMENTED"}.values()
-            )
-            if "CHANGES_REQUESTED" in states:
-                return "A reviewer with write access has requested changes."
-            if states.count("APPROVED") < (needed := reviews["required_approving_review_count"]):
-                return f"At least {needed} approving review is required by reviewers with write access."
-        if checks := rules.get("required_status_checks"):
-            results = {name: status["state"] for name, status in self.statuses.get(item.head, {}).items()}
-            results |= {run["name"]: run["conclusion"] for run in self._runs(item.head)}
-            for name in checks["contexts"]:
-                if self._is_behind(item) or results.get(name) not in ("success", "neutral", "skipped"):
-                    return f'Required status check "{name}" is expected.'
-        return None
-
-    def pulls_merge(
-        self,
-        item: Item,
-        sha: str = "",
-        merge_method: str = "merge",
-        commit_title: str = "",
-        commit_message: str = "",
-    ) -> Json:
-        self._needs_write()
-        if not item.is_open:
-            raise Refusal(405, "Pull Request is not mergeable")
-        if sha not in ("", item.head):
-            raise Refusal(409, "Head branch was modified. Review and try the merge again.")
-        if not self.options[
-            "allow_merge_commit" if merge_method == "merge" else f"allow_{merge_method}_merge"
-        ]:
-            raise Refusal(405, f"The merge method {merge_method} is not allowed on this repository.")
-        is_exempt = self.permissions[self._user] == "admin" and not self.protection.get("enforce_admins")
-        if (rule := self._unmet_rule(item)) and (item.draft or not is_exempt):
-            raise Refusal(405, rule)
-        title = commit_title or f"{item.fields['title']} (#{item.fields['number']})"
-        message = f"{title}\n\n{commit_message}"
-        if not (commit := self.storage.merged(self.branches[item.base], item.head, merge_method, message)):
-            raise Refusal(405, "Pull Request is not mergeable")
-        self.storage.git("update-ref", f"refs/heads/{item.base}", commit)
-        if self.options["delete_branch_on_merge"]:
-            self.storage.git("update-ref", "-d", f"refs/heads/{item.branch}")
-        self._mark_merged(item, commit)
-        self._synchronize()
-        return dict(sha=commit, merged=True, message="Pull Request successfully merged")
-
-    def _mark_merged(self, item: Item, commit: str) -> None:
-        item.merge = dict(commit=commit, merged_at=self._now(), by=self._account(self._user))
-        self._change(item, state="closed")
-        if item.base == "main":
-            self._close_mentioned(item.fields["body"] or "")
-
-    def _close_mentioned(self, text: str) -> None:
-        for repository, number in _CLOSES.findall(text):
-            if repository in ("", self.full_name) and (item := self.items.get(int(number))) and item.is_open:
-                self._change(item, state="closed")
-
-    # Pushes and CI.
+    # Pushes.
 
     def serve_git(self, request: httpx.Request, user: str) -> httpx.Response:
-        """Respond to a request of git's HTTP protocol."""
+        """Respond to a request outside the REST API: of git's HTTP protocol, or GraphQL."""
+        if request.url.path == "/api/graphql" and user:
+            return httpx.Response(200, json=self.graphql(json.loads(request.content)["query"], user))
         match = re.fullmatch(rf"/{self.full_name}(?:\.git)?(/.+)", request.url.path)
         if not match:
             return httpx.Response(404)
         if "git-receive-pack" in str(request.url) and user not in self.permissions:
             return httpx.Response(403 if user else 401, headers={"www-authenticate": 'Basic realm="GitHub"'})
-        is_restricted = self.protection and self.permissions.get(user) != "admin"
-        response = self.storage.serve(request, match[1], user, "refs/heads/main" if is_restricted else "")
+        is_restricted = (self.protection or self.rulesets) and self.permissions.get(user) != "admin"
+        queued = [f"refs/heads/{item.branch}" for item in self.queue]
+        response = self.storage.serve(
+            request, match[1], user, "refs/heads/main" if is_restricted else "", queued
+        )
         if match[1] == "/git-receive-pack":
             self._user = user
             self._synchronize()
@@ -453,7 +363,7 @@ class Repository:
             if name == "main" and name in before:
                 self._close_mentioned(self.storage.git("log", "--format=%B", f"{before[name]}..{commit}"))
             elif name != "main" and self.storage.git("ls-tree", commit, ".github/workflows"):
-                self.queue_job(commit)
+                self.queue_job(self.queue_workflow(commit, "ci", branch=name))
         for item in (item for item in self.items.values() if item.branch and item.is_open):
             if item.branch not in self.branches:
                 self._change(item, state="closed")
@@ -474,63 +384,3 @@ class Repository:
                 comment.pop("line", None)  # outdated; the description does not allow null
             elif "line" in comment:
                 comment["commit_id"] = item.head
-
-    def queue_job(
-        self, commit: str, name: str = "test", workflow: int = 1, event: str = "push", trigger: int = 1
-    ) -> Json:
-        """Add a job of GitHub Actions, and return its check run. Each trigger has its own check suite."""
-        job = next(self._ids)
-        suite = {"id": self.suites.setdefault((commit, workflow, event, trigger), job)}
-        url = f"{self.origin}/{self.full_name}/actions/runs/1/job/{job}"
-        run = dict(id=job, name=name, head_sha=commit, status="queued", conclusion=None, html_url=url)
-        self.check_runs.append(run | dict(details_url=url, app={"slug": "github-actions"}, check_suite=suite))
-        return self.check_runs[-1]
-
-    def finish_job(self, run: Json, conclusion: str, log: str) -> None:
-        """Complete a job. Its log has a byte order mark, timestamps and the runner's cleanup."""
-        error = ["##[error]Process completed with exit code 1."] if conclusion == "failure" else []
-        lines = ["##[group]Run make test", "##[endgroup]", *log.splitlines(), *error, "Post job cleanup."]
-        stamp = self._now().replace("Z", ".0000000Z")
-        self.logs[run["id"]] = "\ufeff" + "".join(f"{stamp} {line}\n" for line in lines)
-        run.update(status="completed", conclusion=conclusion, completed_at=self._now())
-
-    def _runs(self, commit: str) -> list[Json]:
-        """Return the latest check run of each name in each suite."""
-        runs = (run for run in self.check_runs if run["head_sha"] == commit)
-        return list({(run["check_suite"]["id"], run["name"]): run for run in runs}.values())
-
-    def workflow_runs(self, head_sha: str) -> Json:
-        runs = [
-            dict(id=suite, check_suite_id=suite, workflow_id=workflow, event=event)
-            for (commit, workflow, event, _), suite in self.suites.items()
-            if commit == head_sha
-        ]
-        return dict(total_count=len(runs), workflow_runs=runs)
-
-    def checks_list_for_ref(self, ref: str, filter: str = "latest") -> Json:
-        assert filter == "latest"
-        runs = self._runs(self.branches.get(ref, ref))[::-1]
-        return dict(total_count=len(runs), check_runs=runs)
-
-    def job_log(self, job_id: int) -> tuple[int, int]:
-        if job_id not in self.logs:
-            raise Refusal(404, "Not Found")
-        return 302, job_id
-
-    def repos_create_commit_status(
-        self, sha: str, context: str = "default", **fields: Any
-    ) -> tuple[int, Json]:
-        self._needs_write()
-        status = dict(id=next(self._ids), context=context, **fields, **self._times())
-        self.statuses.setdefault(sha, {})[context] = status
-        return 201, status
-
-    def repos_get_status(self, ref: str) -> Json:
-        """Combine the statuses of a commit. Without any, the state is `pending`."""
-        commit = self.branches.get(ref, ref)
-        statuses = list(self.statuses.get(commit, {}).values())
-        states = {status["state"] for status in statuses}
-        state = (
-            "failure" if states & {"failure", "error"} else "success" if states == {"success"} else "pending"
-        )
-        return dict(state=state, statuses=statuses, sha=commit, total_count=len(statuses))

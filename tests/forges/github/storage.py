@@ -15,6 +15,12 @@ case "$1" in
 refs/pull/*) echo "deny updating a hidden ref" >&2; exit 1 ;;
 "$PROTECTED") echo "error: GH006: Protected branch update failed for $1." >&2; exit 1 ;;
 esac
+case " $QUEUED " in
+*" $1 "*)
+    echo "error: GH006: Protected branch update failed for $1." >&2
+    echo "A pull request for this branch has been added to a merge queue." >&2
+    exit 1 ;;
+esac
 """
 
 
@@ -61,8 +67,14 @@ class Storage:
         parents = ["-p", base] if method == "squash" else ["-p", base, "-p", head]
         return tree and self.git("commit-tree", tree, *parents, "-m", message)
 
-    def serve(self, request: httpx.Request, path: str, user: str, protected: str) -> httpx.Response:
-        """Respond to a fetch or push. A push to the ref `protected` is refused."""
+    def hunk(self, base: str, head: str, path: str) -> str:
+        """Return a file's diff in a pull request, without the lines that name the file."""
+        return "".join(self.git("diff", f"{base}...{head}", "--", path).partition("@@")[1:])
+
+    def serve(
+        self, request: httpx.Request, path: str, user: str, protected: str, queued: list[str]
+    ) -> httpx.Response:
+        """Respond to a fetch or push. A push to the ref `protected` or to one of `queued` is refused."""
         env = self._env | {
             "GIT_PROJECT_ROOT": str(self.path),
             "GIT_HTTP_EXPORT_ALL": "1",
@@ -74,6 +86,7 @@ class Storage:
             "HTTP_CONTENT_ENCODING": request.headers.get("content-encoding", ""),
             "REMOTE_USER": user,
             "PROTECTED": protected,
+            "QUEUED": " ".join(queued),
         }
         done = subprocess.run(["git", "http-backend"], input=request.content, env=env, capture_output=True)
         head, _, body = done.stdout.partition(b"\r\n\r\n")

@@ -6,6 +6,7 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from tessera.swarm.config import Strategy
 from tessera.swarm.forges import model
 
 
@@ -19,6 +20,7 @@ class User(Item, kw_only=True):
     """An account."""
 
     login: str
+    type: str = ""  # GitHub only
 
 
 class Authored(Item, kw_only=True):
@@ -37,6 +39,11 @@ class Authored(Item, kw_only=True):
         if self.user is None or self.original_author or self.user.login.lower() == model.UNKNOWN_AUTHOR:
             return model.UNKNOWN_AUTHOR
         return self.user.login
+
+    @property
+    def is_by_app(self) -> bool:
+        """True if the author is a GitHub App."""
+        return self.user is not None and self.user.type == "Bot"
 
 
 class Permissions(Struct):
@@ -57,6 +64,21 @@ class Repository(Item, kw_only=True):
     has_issues: bool = True
     has_pull_requests: bool = True
     permissions: Permissions | None = None
+    allow_squash_merge: bool = True
+    allow_merge_commit: bool = True  # GitHub
+    allow_rebase_merge: bool = True
+    allow_merge_commits: bool = True  # Gitea
+    allow_rebase: bool = True
+
+    @property
+    def merge_methods(self) -> tuple[Strategy, ...]:
+        """The merge methods that the settings allow, as far as the token can see them."""
+        allowed: dict[Strategy, bool] = {
+            "merge": self.allow_merge_commit and self.allow_merge_commits,
+            "squash": self.allow_squash_merge,
+            "rebase": self.allow_rebase_merge and self.allow_rebase,
+        }
+        return tuple(method for method in allowed if allowed[method])
 
 
 class Permission(Struct):
@@ -70,9 +92,10 @@ class Permission(Struct):
         return self.permission in ("write", "maintain", "admin", "owner")
 
 
-class Label(Struct):
-    """A label of an issue."""
+class Label(Item, kw_only=True):
+    """A label of an issue or a repository."""
 
+    id: int = 0
     name: str = ""
 
 
@@ -113,6 +136,7 @@ class Event(Item, kw_only=True):
     created_at: str
     event: str = ""  # GitHub
     type: str = ""  # Gitea
+    commit_id: str | None = None
 
     @property
     def is_reopening(self) -> bool:
@@ -126,14 +150,27 @@ class Comment(Authored, kw_only=True):
     created_at: str
     path: str | None = None
     pull_request_review_id: int | None = None
+    diff_hunk: str = ""
+    in_reply_to_id: int | None = None  # GitHub
+    side: str | None = None  # GitHub
     line: int | None = None  # GitHub; missing if the line has changed since
     original_line: int | None = None
     position: int | None = None  # Gitea's line in the new file. On GitHub, an offset in the diff
     original_position: int | None = None  # Gitea's line in the old file
 
-    def converted(self, line: int | None = None) -> model.Comment:
+    def converted(self, line: int | None = None, *, is_on_old_side: bool = False) -> model.Comment:
         """Convert this API response to a forge-independent `model.Comment`."""
-        return model.Comment(self.id, self.author, self.body or "", self.created_at, self.path, line or None)
+        return model.Comment(
+            id=self.id,
+            author=self.author,
+            body=self.body or "",
+            created_at=self.created_at,
+            path=self.path,
+            line=line or None,
+            is_on_old_side=is_on_old_side,
+            hunk=self.diff_hunk,
+            reply_to=self.in_reply_to_id,
+        )
 
 
 _VERDICTS: Final[dict[str, Literal["approved", "changes_requested", "commented"]]] = {
@@ -226,6 +263,15 @@ class PullRequest(Authored, kw_only=True):
         )
 
 
+_STATUS_STATES: Final[dict[str, model.CheckState]] = {
+    "success": "passed",
+    "warning": "passed",
+    "skipped": "skipped",
+    "failure": "failed",
+    "error": "failed",
+}
+
+
 class Status(Item, kw_only=True):
     """A commit status."""
 
@@ -237,11 +283,9 @@ class Status(Item, kw_only=True):
 
     def converted(self) -> model.Check:
         """Convert this commit status to a forge-independent `model.Check`."""
-        state = self.state or self.status
-        has_passed = state in ("success", "warning", "skipped")
         return model.Check(
             name=self.context,
-            state="passed" if has_passed else "failed" if state in ("failure", "error") else "pending",
+            state=_STATUS_STATES.get(self.state or self.status, "pending"),
             summary=self.description or "",
             url=self.target_url or "",
         )

@@ -8,17 +8,26 @@ from contextlib import AbstractContextManager, suppress
 from typing import Final
 from urllib.parse import quote, urljoin
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.swarm.config import Strategy
 from tessera.swarm.forges import documents
 from tessera.swarm.forges.client import Missing, Rejected
 from tessera.swarm.forges.gitea_access import Access
-from tessera.swarm.forges.model import Check, Comment, MergeRefused, PullRequest, Review
+from tessera.swarm.forges.model import Check, CheckState, Comment, MergeRefused, PullRequest, Review, Rules
 from tessera.swarm.forges.rest import MERGE_WAITS_SECONDS, RestForge, first_match, latest_statuses
 
 _OPEN_ISSUES: Final = {"state": "open", "type": "issues"}
 _JOB_PAGE: Final = re.compile(r"/actions/runs/(\d+)/jobs/\d+$")
+# Gitea Actions reports a cancelled job as failed and, in older versions, a skipped job as successful.
+_JOB_STATES: Final[dict[str, CheckState]] = {"Has been cancelled": "cancelled", "Has been skipped": "skipped"}
+
+
+class _Branch(Struct):
+    required_approvals: int = 0
+    enable_status_check: bool = False
+    status_check_contexts: list[str] | None = None
 
 
 class _Linked(documents.Item, kw_only=True):
@@ -33,6 +42,15 @@ class Gitea(RestForge):
     _ISSUE_FILTER = _OPEN_ISSUES
     _DEPENDENCIES = "dependencies"
     _EVENTS = "timeline"
+
+    def has_label(self, name: str) -> bool:
+        """Return True if the repository or its organization has a label called `name`."""
+        if super().has_label(name):
+            return True
+        try:
+            return self._has_label(f"/orgs/{self._repository().full_name.partition('/')[0]}", name)
+        except (Missing, Rejected):  # the owner is a person, or the token may not read organizations
+            return bool(self.open_issues(name))
 
     def close_issue(self, number: int) -> None:
         """Close an issue."""
@@ -59,26 +77,44 @@ class Gitea(RestForge):
     def reviews(self, number: int) -> list[Review]:
         """Return a pull request's reviews with their line comments."""
         path = f"{self._path}/pulls/{number}/reviews"
+        reviews = [review for review in self._client.items(path, documents.Review) if review.is_valid]
+        comments = {
+            each.id: self._line_comments(f"{path}/{each.id}") for each in reviews if each.comments_count
+        }
+        threads = _threads([comment for listed in comments.values() for comment in listed])
         return [
-            review.converted(self._line_comments(f"{path}/{review.id}") if review.comments_count else [])
-            for review in self._client.items(path, documents.Review)
-            if review.is_valid
+            review.converted(
+                [replace(each, reply_to=threads[each.id]) for each in comments.get(review.id, ())]
+            )
+            for review in reviews
         ]
 
-    def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
-        """Merge a pull request if its branch is still at `head`."""
-        title, _, body = message.partition("\n")
+    def queue_entry(self, number: int) -> None:
+        """Return None, because Gitea has no merge queue."""
+
+    def _read_rules(self, branch: str) -> Rules:
+        found = _Branch()
+        with suppress(Missing, Rejected):
+            found = self._client.get(f"{self._path}/branches/{quote(branch)}", _Branch)
+        return Rules(
+            required_checks=tuple(found.status_check_contexts or ()) if found.enable_status_check else (),
+            has_globs=True,
+            approvals=found.required_approvals,
+            methods=self._repository().merge_methods,
+        )
+
+    def _merge(self, pull: PullRequest, head: str, strategy: Strategy, title: str, body: str) -> bool:
         document = {
             "Do": strategy,
             "head_commit_id": head,
             "MergeTitleField": title,
-            "MergeMessageField": body.strip(),
+            "MergeMessageField": body,
         }
         waits = list(MERGE_WAITS_SECONDS)
         while True:
             try:
-                self._client.write("POST", f"{self._path}/pulls/{number}/merge", document)
-                return
+                self._client.write("POST", f"{self._path}/pulls/{pull.number}/merge", document)
+                return True
             except Rejected as error:
                 if error.status not in (405, 409):
                     raise
@@ -87,7 +123,7 @@ class Gitea(RestForge):
                     raise MergeRefused(error.reason or str(error), is_behind=is_behind) from None
             if not waits:
                 raise MergeRefused("the pull request has conflicts, or is still being checked for them")
-            self.pull_request(number)  # Gitea checks an inactive pull request only when it is read
+            self.pull_request(pull.number)  # Gitea checks an inactive pull request only when it is read
             self._runtime.sleep(waits.pop(0))
 
     def _may_push(self, login: str) -> bool:
@@ -122,7 +158,11 @@ class Gitea(RestForge):
 
     def _line_comments(self, review_path: str) -> list[Comment]:
         found = self._client.get(f"{review_path}/comments", list[documents.Comment])
-        return [comment.converted(comment.position or comment.original_position) for comment in found]
+        # A reply is filed under the review that it answers, so the review's author may not be the comment's.
+        return [
+            each.converted(each.position or each.original_position, is_on_old_side=not each.position)
+            for each in found
+        ]
 
     def _with_job(self, check: Check, commit: str) -> Check:
         """Return `check` with extra details if it is a Gitea Actions job.
@@ -131,7 +171,8 @@ class Gitea(RestForge):
         """
         if (page := self._job_page(check)) is None:
             return check
-        check = replace(check, url=urljoin(self._settings.address.root, check.url))
+        url = urljoin(self._settings.address.root, check.url)
+        check = replace(check, url=url, state=_JOB_STATES.get(check.summary, check.state))
         if check.state != "failed":
             return check
         # The link has the run's number. That can equal its id, and Gitea 1.25 lists runs only for the owner.
@@ -153,3 +194,13 @@ class Gitea(RestForge):
         """
         is_own = check.url.startswith(("/", f"{self._settings.address.root}/"))
         return _JOB_PAGE.search(check.url) if is_own else None
+
+
+def _threads(comments: list[Comment]) -> dict[int, int | None]:
+    """Map each line comment's id to that of the first earlier comment on its line, or to None."""
+    first: dict[object, int] = {}
+    threads = {}
+    for each in sorted(comments, key=lambda comment: comment.id):
+        start = first.setdefault((each.path, each.line, each.is_on_old_side), each.id)
+        threads[each.id] = None if start == each.id else start
+    return threads

@@ -1,66 +1,35 @@
-"""The adapter for GitHub and GitHub Enterprise. It uses only the REST API."""
+"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for facts that the REST API lacks."""
 
 from __future__ import annotations
 
-import re
+import json
 from collections import defaultdict
-from contextlib import suppress
-from typing import Final
+from functools import cached_property
+from typing import Any, Final
 from urllib.parse import quote
 
-from msgspec import Struct
+from msgspec.structs import replace
 
-from tessera.swarm.config import Strategy
-from tessera.swarm.forges import documents
-from tessera.swarm.forges.client import Rejected
-from tessera.swarm.forges.model import Check, Comment, ForgeNotFound, MergeRefused, PullRequest, Review
-from tessera.swarm.forges.rest import MERGE_WAITS_SECONDS, RestForge, first_match, latest_statuses
+from tessera.core.runtime import Runtime
+from tessera.swarm import config
+from tessera.swarm.forges import documents, github_rules
+from tessera.swarm.forges.client import Client, Missing, Rejected
+from tessera.swarm.forges.github_checks import Checks
+from tessera.swarm.forges.github_merges import Merges
+from tessera.swarm.forges.model import (
+    Check,
+    Comment,
+    ForgeNotFound,
+    ForgeUnavailable,
+    MergeRefused,
+    PullRequest,
+    QueueEntry,
+    Review,
+    Rules,
+)
+from tessera.swarm.forges.rest import RestForge, first_match
 
-# If a branch must be up to date and is not, GitHub reports its required checks as missing.
-_BEHIND: Final = re.compile(r"required status check.* expected|out of date|not up to date", re.IGNORECASE)
 _OPEN_ISSUES: Final = {"state": "open", "sort": "created", "direction": "asc"}
-
-
-class _App(Struct):
-    slug: str = ""
-
-
-class _Output(Struct):
-    title: str | None = None
-    summary: str | None = None
-
-
-class _CheckRun(documents.Item, kw_only=True):
-    name: str
-    status: str
-    conclusion: str | None = None
-    html_url: str | None = None
-    output: _Output | None = None
-    app: _App | None = None
-    check_suite: documents.Item | None = None
-
-    def converted(self) -> Check:
-        is_pending = self.status != "completed" or self.conclusion in ("action_required", "stale")
-        has_passed = self.conclusion in ("success", "neutral", "skipped")
-        output = self.output or _Output()
-        return Check(
-            name=self.name,
-            state="pending" if is_pending else "passed" if has_passed else "failed",
-            summary="\n".join(filter(None, (output.title, output.summary))) or self.conclusion or "",
-            url=self.html_url or "",
-            job_id=self.id if self.app and self.app.slug == "github-actions" else None,
-        )
-
-
-class _WorkflowRun(documents.Item, kw_only=True):
-    workflow_id: int
-    event: str
-    check_suite_id: int | None = None
-
-
-class _Mergeability(Struct):
-    state: str
-    mergeable_state: str
 
 
 class GitHub(RestForge):
@@ -70,87 +39,118 @@ class GitHub(RestForge):
     _DEPENDENCIES = "dependencies/blocked_by"
     _EVENTS = "events"
 
+    def __init__(self, client: Client, settings: config.Forge, runtime: Runtime) -> None:
+        super().__init__(client, settings, runtime)
+        self._checks = Checks(client, self._path)
+        self._merges = Merges(client, self._path, runtime)
+        self._is_app = False
+
+    def login(self) -> str | None:
+        """Return the name of the token's account, or None for the token of an App or of GitHub Actions."""
+        try:
+            return None if self._is_app else super().login()
+        except Rejected as error:
+            if error.status != 403:
+                raise
+            self._is_app = True
+            return None
+
+    def is_own_account(self, login: str) -> bool:
+        """Return True if the comments that this token writes appear under the name `login`."""
+        return login == (self.login() or self._app_login)
+
     def close_issue(self, number: int) -> None:
         """Close an issue as completed."""
         document = {"state": "closed", "state_reason": "completed"}
         self._client.write("PATCH", f"{self._path}/issues/{number}", document)
+
+    def pull_request(self, number: int) -> PullRequest:
+        """Return a pull request."""
+        return self._with_merge_commit(super().pull_request(number))
 
     def find_pull_request(self, branch: str, into: str) -> PullRequest | None:
         """Return the newest pull request from a branch."""
         owner = self._repository().full_name.partition("/")[0]  # the filter does not follow a transfer
         query = {"state": "all", "head": f"{owner}:{branch}", "base": into}
         pulls = self._client.items(f"{self._path}/pulls", documents.PullRequest, query)
-        return first_match(sorted(pulls, key=lambda pull: -pull.number), branch, into)
+        found = first_match(sorted(pulls, key=lambda pull: -pull.number), branch, into)
+        return found and self._with_merge_commit(found)
 
     def checks(self, commit: str) -> list[Check]:
-        """Return a commit's check runs and statuses."""
-        path = f"{self._path}/commits/{commit}"
-        runs = self._client.items(f"{path}/check-runs", _CheckRun, key="check_runs")
-        latest = self._without_superseded(commit, sorted(runs, key=lambda run: run.id))
-        statuses = self._client.items(f"{path}/status", documents.Status, key="statuses")
-        return [run.converted() for run in latest] + latest_statuses(statuses)
+        """Return the CI jobs of a commit."""
+        return self._checks.of_commit(commit)
 
     def reviews(self, number: int) -> list[Review]:
         """Return a pull request's reviews with their line comments."""
         path = f"{self._path}/pulls/{number}"
         reviews = [each for each in self._client.items(f"{path}/reviews", documents.Review) if each.is_valid]
-        comments: dict[int | None, list[Comment]] = defaultdict(list)
+        comments: dict[int | None, list[documents.Comment]] = defaultdict(list)
         for comment in self._client.items(f"{path}/comments", documents.Comment) if reviews else ():
-            line = comment.line or comment.original_line
-            comments[comment.pull_request_review_id].append(comment.converted(line))
-        return [review.converted(comments[review.id]) for review in reviews]
+            comments[comment.pull_request_review_id].append(comment)
+        return [
+            review.converted([_line_comment(each, review) for each in comments[review.id]])
+            for review in reviews
+        ]
 
-    def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
-        """Merge a pull request if its branch is still at `head`."""
-        self._require_mergeable(number)
-        title, _, body = message.partition("\n")
-        document = {
-            "sha": head,
-            "merge_method": strategy,
-            "commit_title": title,
-            "commit_message": body.strip(),
-        }
+    def queue_entry(self, number: int) -> QueueEntry | None:
+        """Return a pull request's latest stay in the merge queue, or None if it was never added."""
+        latest = {each.event: each for each in sorted(self._events(number), key=lambda each: each.id)}
+        added, removed = latest.get("added_to_merge_queue"), latest.get("removed_from_merge_queue")
+        if added is None:
+            return None
+        if removed is None or removed.id < added.id or "merged" in latest:  # a merge also removes it
+            return QueueEntry(added.id, is_queued=True)
+        failed = self._checks.failed_in_queue(number, added.created_at, removed.created_at)
+        return QueueEntry(added.id, is_queued=False, failed=failed)
+
+    def _read_rules(self, branch: str) -> Rules:
+        return github_rules.read(self._client, self._path, branch)
+
+    def _merge(self, pull: PullRequest, head: str, strategy: config.Strategy, title: str, body: str) -> bool:
+        has_queue = self.rules(pull.into).has_merge_queue
+        direct = {"sha": head, "merge_method": strategy, "commit_title": title, "commit_message": body}
         try:
-            self._client.write("PUT", f"{self._path}/pulls/{number}/merge", document)
-        except Rejected as error:
-            if error.status in (405, 409, 422):
-                is_behind = bool(_BEHIND.search(error.reason))
-                raise MergeRefused(error.reason or str(error), is_behind=is_behind) from None
-            raise
+            if has_queue:
+                return self._merges.enqueue(pull, head)
+            return self._merges.merge(pull, direct)
+        except Missing:  # the server has no asynchronous merges
+            if has_queue or self._needs_queue(pull.number):
+                raise MergeRefused(
+                    f"{pull.into} has a merge queue, which this version of GitHub does not let Tessera use:"
+                    " add the pull request to the queue yourself"
+                ) from None
+        return self._merges.merge_synchronously(pull, direct)
 
-    def _require_mergeable(self, number: int) -> None:
-        """Raise `MergeRefused` unless the pull request is mergeable under the branch protection rules.
+    def _needs_queue(self, number: int) -> bool:
+        """Return True if a pull request must use a merge queue, even one of classic branch protection."""
+        owner, name = map(json.dumps, self._repository().full_name.split("/"))
+        fields = f"pullRequest(number: {number}) {{ isMergeQueueEnabled }}"
+        response = self._query(f"repository(owner: {owner}, name: {name}) {{ {fields} }}")
+        match response:
+            case {"data": {"repository": {"pullRequest": {"isMergeQueueEnabled": is_enabled}}}}:
+                return bool(is_enabled)
+            case {"errors": [{"extensions": {"code": "undefinedField"}}]}:  # the server predates merge queues
+                return False
+        raise MergeRefused("GitHub did not reveal whether the branch has a merge queue")
 
-        GitHub's merge endpoint would silently skip those rules for an administrator's token.
-        """
-        for seconds in (*MERGE_WAITS_SECONDS, 0):
-            found = self._client.get(f"{self._path}/pulls/{number}", _Mergeability)
-            if found.state != "open" or found.mergeable_state != "unknown":
-                break
-            self._runtime.sleep(seconds)
-        if (state := found.mergeable_state) not in ("clean", "has_hooks", "unstable"):
-            reason = "the branch's rules are not met" if state == "blocked" else f"its merge state is {state}"
-            raise MergeRefused(reason, is_behind=state == "behind")
+    @cached_property
+    def _app_login(self) -> str:
+        """The name under which the token of an App or of GitHub Actions writes, such as `NAME[bot]`."""
+        match self._query("viewer { login }"):
+            case {"data": {"viewer": {"login": str(login)}}}:
+                return login
+        raise ForgeUnavailable("GitHub did not report the name of the token's App: try again later")
 
-    def _without_superseded(self, commit: str, runs: list[_CheckRun]) -> list[_CheckRun]:
-        """Return only the latest run of each CI job. `runs` must be sorted oldest first.
+    def _query(self, fields: str) -> dict[str, Any]:
+        """Send a GraphQL query. On GitHub Enterprise Server, that API is at /api/graphql, beside /api/v3."""
+        return self._client.create("/../graphql", {"query": f"{{ {fields} }}"}, dict[str, Any])
 
-        Jobs with the same name in different workflows count as different jobs.
-        """
-        newest = {run.name: run for run in runs}
-        runs = [run for run in runs if run.conclusion != "cancelled" or run is newest[run.name]]
-        if all(run.check_suite == newest[run.name].check_suite for run in runs):
-            return list(newest.values())
-        workflows: dict[int | None, object] = {}  # by check suite; each trigger of a workflow has its own
-        with suppress(ForgeNotFound, Rejected):
-            path, query = f"{self._path}/actions/runs", {"head_sha": commit}
-            for each in self._client.items(path, _WorkflowRun, query, key="workflow_runs"):
-                workflows[each.check_suite_id] = each.workflow_id, each.event
-        latest = {}
-        for run in runs:
-            suite = run.check_suite.id if run.check_suite else None
-            latest[workflows.get(suite, suite), run.name] = run
-        return list(latest.values())
+    def _with_merge_commit(self, pull: PullRequest) -> PullRequest:
+        """Add the merge commit if it is missing, as it is from API version 2026-03-10 on."""
+        if pull.state != "merged" or pull.merge_commit:
+            return pull
+        commits = (each.commit_id for each in self._events(pull.number) if each.event == "merged")
+        return replace(pull, merge_commit=next(commits, None))
 
     def _check_features(self, repository: documents.Repository) -> list[str]:
         if self._settings.pull_requests:
@@ -167,3 +167,11 @@ class GitHub(RestForge):
             return self._client.get(path, documents.Permission).may_push
         except ForgeNotFound:
             return False
+
+
+def _line_comment(comment: documents.Comment, review: documents.Review) -> Comment:
+    converted = comment.converted(
+        comment.line or comment.original_line, is_on_old_side=comment.side == "LEFT"
+    )
+    # Copilot submits its reviews under one name, and their line comments under another.
+    return replace(converted, author=review.author) if comment.is_by_app and review.is_by_app else converted

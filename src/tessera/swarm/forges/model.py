@@ -6,6 +6,9 @@ Writes are never retried automatically, because a write whose response was lost 
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from typing import Final, Literal, Protocol
 
 from msgspec import Struct
@@ -73,6 +76,9 @@ class Comment(Struct, frozen=True):
     created_at: str
     path: str | None = None
     line: int | None = None
+    is_on_old_side: bool = False  # `line` counts in the file as it was before the pull request
+    hunk: str = ""  # the part of the diff that ends at `line`
+    reply_to: int | None = None  # the id of the line comment that began the thread
 
 
 class Review(Struct, frozen=True):
@@ -87,14 +93,47 @@ class Review(Struct, frozen=True):
     comments: tuple[Comment, ...] = ()
 
 
+# "held" waits for a person's approval. "not started" has ended without running, as at a spending limit.
+CheckState = Literal["pending", "held", "passed", "skipped", "failed", "cancelled", "not started"]
+
+
 class Check(Struct, frozen=True):
-    """The latest result of one CI job on a commit. Skipped and neutral jobs count as passed."""
+    """The latest result of one CI job on a commit, or of a workflow whose jobs are not all listed yet."""
 
     name: str
-    state: Literal["pending", "passed", "failed"]
+    state: CheckState
     summary: str = ""
     url: str = ""
     job_id: int | None = None  # if the forge itself ran the job
+
+
+class Rules(Struct, frozen=True):
+    """What the forge requires before it merges a pull request into a branch."""
+
+    required_checks: tuple[str, ...] = ()  # the names of jobs
+    has_globs: bool = False  # those names are patterns, as on Gitea
+    approvals: int = 0
+    methods: tuple[Strategy, ...] = ("merge", "squash", "rebase")
+    has_merge_queue: bool = False
+
+    def matches(self, required: str, name: str) -> bool:
+        """Return True if the job called `name` is meant by `required`, one of `required_checks`."""
+        return name == required or (self.has_globs and _matches_glob(name, required))
+
+
+def _matches_glob(name: str, pattern: str) -> bool:
+    """Match as Gitea does: like `fnmatch`, but with `{a,b}` for alternatives and backslash escapes."""
+    if braces := re.fullmatch(r"(.*)(?<!\\)\{([^{}]*)\}(.*)", pattern):
+        return any(_matches_glob(name, braces[1] + each + braces[3]) for each in braces[2].split(","))
+    return fnmatchcase(name, re.sub(r"\\(.)", r"[\1]", pattern))
+
+
+class QueueEntry(Struct, frozen=True):
+    """The latest stay of a pull request in the forge's merge queue."""
+
+    id: int  # differs each time that the pull request is added
+    is_queued: bool  # False once it has been removed without being merged
+    failed: tuple[Check, ...] = ()  # the jobs that failed in the queue, if it was removed
 
 
 class PullRequest(Struct, frozen=True):
@@ -123,14 +162,17 @@ class Forge(Protocol):
     def repository(self) -> str:
         """The repository's OWNER/NAME."""
 
-    def check_access(self) -> list[str]:
-        """Check that the token has the access that the `[forge]` settings need. Return warnings."""
+    def login(self) -> str | None:
+        """Return the name of the token's account, or None if the forge does not reveal it."""
 
-    def login(self) -> str:
-        """Return the name of the token's account."""
+    def is_own_account(self, login: str) -> bool:
+        """Return True if the comments that this token writes appear under the name `login`."""
 
     def is_trusted(self, login: str) -> bool:
         """Return True if an account may push to the repository, or is listed in `trusted`."""
+
+    def has_label(self, name: str) -> bool:
+        """Return True if the repository or its organization has a label called `name`."""
 
     def open_issues(self, label: str) -> list[Issue]:
         """Return the open issues labelled `label`, oldest first and without pull requests."""
@@ -192,12 +234,22 @@ class Forge(Protocol):
     def reviews(self, number: int) -> list[Review]:
         """Return a pull request's reviews, oldest first."""
 
-    def merge(self, number: int, head: str, strategy: Strategy, message: str) -> None:
-        """Merge pull request `number`.
+    def request_reviews(self, number: int, logins: Sequence[str]) -> None:
+        """Ask accounts to review a pull request again. Skip those that the forge does not accept."""
 
-        Raise `MergeRefused` if its branch has moved from the commit `head`, or if it has conflicts or fails
-        the branch protection rules.
+    def rules(self, branch: str) -> Rules:
+        """Return the rules for merging into `branch`, as far as the token may read them."""
+
+    def merge(self, number: int, head: str, strategy: Strategy, message: str) -> bool:
+        """Merge pull request `number`, or add it to the merge queue if its base branch has one.
+
+        Return True if it is merged, and False if it is queued or the forge is still merging it. No rule is
+        bypassed, whatever the token may do. Raise `MergeRefused`, with a reason that people can act on, if
+        its branch has moved from the commit `head`, or if it has conflicts or fails the branch's rules.
         """
+
+    def queue_entry(self, number: int) -> QueueEntry | None:
+        """Return a pull request's latest stay in the merge queue, or None if it was never added."""
 
     def close(self) -> None:
         """Close the connections."""

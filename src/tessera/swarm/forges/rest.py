@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from typing import Final
 
@@ -24,10 +24,13 @@ from tessera.swarm.forges.model import (
     ForgeUnavailable,
     Issue,
     IssueLink,
+    MergeRefused,
     PullRequest,
+    Rules,
 )
 
 TRUST_US: Final = 300 * SECOND_US  # how long it takes for a change of an account's access to be noticed
+RULES_US: Final = 300 * SECOND_US  # how long a branch's rules are cached
 LOG_TRIES: Final = 4
 MERGE_WAITS_SECONDS: Final = (0.25, 0.5, 1.0, 2.0)  # for the forge's background check for conflicts
 TITLE_CHARS_MAX: Final = 255
@@ -49,6 +52,7 @@ class RestForge(ABC):
         self._log_failures: Counter[Check] = Counter()
         self._trust: dict[str, bool] = {}
         self._trust_until_us = 0
+        self._rules: dict[str, tuple[int, Rules]] = {}  # by branch, with the time at which they expire
 
     @abstractmethod
     def find_pull_request(self, branch: str, into: str) -> PullRequest | None:
@@ -57,6 +61,14 @@ class RestForge(ABC):
     @abstractmethod
     def _may_push(self, login: str) -> bool:
         """Return True only if the forge confirms that an account has write access."""
+
+    @abstractmethod
+    def _read_rules(self, branch: str) -> Rules:
+        """Request a branch's rules from the forge."""
+
+    @abstractmethod
+    def _merge(self, pull: PullRequest, head: str, strategy: config.Strategy, title: str, body: str) -> bool:
+        """Ask the forge to merge a pull request with a commit message. Return True if it is merged."""
 
     @abstractmethod
     def _check_features(self, repository: documents.Repository) -> Iterable[str]:
@@ -83,10 +95,14 @@ class RestForge(ABC):
             warnings.append(f"{self.repository} has been renamed to {repository.full_name}")
         return warnings
 
-    def login(self) -> str:
+    def login(self) -> str | None:
         """Return the name of the token's account."""
         self._login = self._login or self._client.get("/user", documents.User).login
         return self._login
+
+    def is_own_account(self, login: str) -> bool:
+        """Return True if the comments that this token writes appear under the name `login`."""
+        return login == self.login()
 
     def is_trusted(self, login: str) -> bool:
         """Return True if an account may push to the repository, or is listed in `trusted`."""
@@ -101,6 +117,10 @@ class RestForge(ABC):
         if name not in trust:
             trust[name] = self._may_push(name)
         return trust[name]
+
+    def has_label(self, name: str) -> bool:
+        """Return True if the repository has a label called `name`."""
+        return self._has_label(self._path, name)
 
     def open_issues(self, label: str) -> list[Issue]:
         """Return the open issues labelled `label`."""
@@ -136,8 +156,8 @@ class RestForge(ABC):
 
     def reopened_at(self, number: int) -> str | None:
         """Return when an issue was last reopened."""
-        events = self._client.items(f"{self._path}/issues/{number}/{self._EVENTS}", documents.Event)
-        return max((each.created_at for each in events if each.is_reopening), key=instant_us, default=None)
+        times = (event.created_at for event in self._events(number) if event.is_reopening)
+        return max(times, key=instant_us, default=None)
 
     def comments(self, number: int) -> list[Comment]:
         """Return the conversation of an issue or a pull request."""
@@ -192,6 +212,33 @@ class RestForge(ABC):
         """Reopen a closed pull request."""
         self._client.write("PATCH", f"{self._path}/pulls/{number}", {"state": "open"})
 
+    def request_reviews(self, number: int, logins: Sequence[str]) -> None:
+        """Ask accounts to review a pull request again. Skip those that the forge does not accept."""
+        path = f"{self._path}/pulls/{number}/requested_reviewers"
+        for login in logins:  # one unacceptable account would fail a request for all of them
+            with suppress(ForgeNotFound, Rejected):
+                self._client.write("POST", path, {"reviewers": [login]})
+
+    def rules(self, branch: str) -> Rules:
+        """Return the rules for merging into `branch`, which may be up to `RULES_US` old."""
+        now, cached = self._runtime.elapsed_us(), self._rules.get(branch)
+        if cached is None or now >= cached[0]:
+            cached = self._rules[branch] = now + RULES_US, self._read_rules(branch)
+        return cached[1]
+
+    def merge(self, number: int, head: str, strategy: config.Strategy, message: str) -> bool:
+        """Merge or enqueue a pull request if its branch is still at `head`. Return True if it is merged."""
+        pull = self.pull_request(number)
+        title, _, body = message.partition("\n")
+        if strategy == "squash":
+            title = f"{pull.title.removesuffix(f' (#{number})')} (#{number})"
+        try:
+            _require_method(self.rules(pull.into), strategy)
+            return self._merge(pull, head, strategy, title, body.strip())
+        except MergeRefused:
+            self._rules.pop(pull.into, None)  # they may have changed, or a person is about to change them
+            raise
+
     def log_end(self, check: Check, chars_max: int) -> str:
         """Return the end of a CI job's log, or an empty string if the log is missing or has expired.
 
@@ -220,6 +267,13 @@ class RestForge(ABC):
         path = f"{self._path}/actions/jobs/{check.job_id}/logs"
         return None if check.job_id is None else self._client.download(path)
 
+    def _has_label(self, owner_path: str, name: str) -> bool:
+        labels = self._client.items(f"{owner_path}/labels", documents.Label)
+        return any(label.name.lower() == name.lower() for label in labels)
+
+    def _events(self, number: int) -> Iterator[documents.Event]:
+        return self._client.items(f"{self._path}/issues/{number}/{self._EVENTS}", documents.Event)
+
     def _repository(self) -> documents.Repository:
         return self._client.get(self._path, documents.Repository)
 
@@ -244,6 +298,14 @@ def latest_statuses(statuses: Iterable[documents.Status]) -> list[Check]:
     """Return the newest commit status for each CI job name."""
     latest = {status.context: status for status in sorted(statuses, key=lambda status: status.id)}
     return [status.converted() for status in latest.values()]
+
+
+def _require_method(rules: Rules, strategy: config.Strategy) -> None:
+    if strategy not in rules.methods and not rules.has_merge_queue:  # a queue has its own method
+        raise MergeRefused(
+            f"the merge method {strategy} is disabled (allowed: {', '.join(rules.methods) or 'none'}):"
+            " enable it in the repository's settings, or change `strategy` under [landing]"
+        )
 
 
 def _shortened(body: str) -> str:

@@ -1,0 +1,75 @@
+"""Read the rules for merging on GitHub: rulesets, classic branch protection and the repository's settings."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from urllib.parse import quote
+
+from msgspec import Struct, field
+
+from tessera.swarm.forges import documents
+from tessera.swarm.forges.client import Client, Missing, Rejected
+from tessera.swarm.forges.model import Rules
+
+
+class _RequiredCheck(Struct):
+    context: str
+
+
+class _Parameters(Struct):
+    required_status_checks: list[_RequiredCheck] = []
+    required_approving_review_count: int = 0
+    allowed_merge_methods: list[str] | None = None
+
+
+class _Rule(documents.Item, kw_only=True):
+    id: int = 0
+    type: str
+    ruleset_id: int = 0
+    parameters: _Parameters = field(default_factory=_Parameters)
+
+    def __post_init__(self) -> None:
+        self.id = hash((self.ruleset_id, self.type))  # GitHub sends none, but pagination needs one
+
+    def allows(self, method: str) -> bool:
+        if self.type == "required_linear_history":
+            return method != "merge"
+        return method in (self.parameters.allowed_merge_methods or [method])
+
+
+class _Contexts(Struct):
+    contexts: list[str] = []
+
+
+class Protection(Struct):
+    """The part of a branch's classic protection that GitHub shows to accounts without admin rights."""
+
+    enabled: bool = True
+    required_status_checks: _Contexts = field(default_factory=_Contexts)
+
+
+class _Branch(Struct):
+    protection: Protection = field(default_factory=Protection)
+
+
+def read(client: Client, path: str, branch: str) -> Rules:
+    """Return the rules of a branch in the repository at the API path `path`."""
+    rules: list[_Rule] = []
+    with suppress(Missing, Rejected):  # old servers and free private repositories have no rulesets
+        rules = list(client.items(f"{path}/rules/branches/{quote(branch, safe='')}", _Rule))
+    checks = [check.context for rule in rules for check in rule.parameters.required_status_checks]
+    checks += protection(client, path, branch).required_status_checks.contexts
+    methods = client.get(path, documents.Repository).merge_methods
+    return Rules(
+        required_checks=tuple(dict.fromkeys(checks)),
+        approvals=max((rule.parameters.required_approving_review_count for rule in rules), default=0),
+        methods=tuple(method for method in methods if all(rule.allows(method) for rule in rules)),
+        has_merge_queue=any(rule.type == "merge_queue" for rule in rules),
+    )
+
+
+def protection(client: Client, path: str, branch: str) -> Protection:
+    """Return a branch's classic protection. If the token cannot read it, assume that it is enabled."""
+    with suppress(Missing, Rejected):
+        return client.get(f"{path}/branches/{quote(branch, safe='')}", _Branch).protection
+    return Protection()
