@@ -34,13 +34,21 @@ def forge(team: Team, world: World) -> Iterator[Forge]:
 
 
 def test_an_issue_becomes_a_merged_pull_request(team: Team, forge: Forge) -> None:
-    assert (forge.check_access(), forge.login(), forge.repository) == ([], "bot", team.repository)
+    assert (forge.login(), forge.repository) == ("bot", team.repository)
+    assert list(filter(forge.is_own_account, ("maintainer", "bot", "outsider"))) == ["bot"]
     trusted = [
         name for name in ("Maintainer", "bot", "outsider", "unknown", "ghost") if forge.is_trusted(name)
     ]
     assert trusted == ["Maintainer", "bot"]
     first = _use_issues(team, forge)
     _use_pull_requests(team, forge)
+
+    (account,) = connect.check(team.settings(**FEATURES), team.env)
+    assert " as bot, " in account
+    assert forge.has_label("Agent")
+    team.rename_label("agent", "ai/agent")
+    assert (forge.has_label("agent"), forge.has_label("ai/agent")) == (False, True)
+    assert len(forge.open_issues("ai/agent")) == 2
 
     with pytest.raises(InvalidRequest, match="outsider cannot push"):
         list(connect.check(team.settings(**FEATURES), {TOKEN_VARIABLE: team.tokens["outsider"]}))
@@ -62,7 +70,7 @@ def _use_issues(team: Team, forge: Forge) -> int:
     assert forge.blocked_by(second) == [IssueLink(team.repository, first, True)]
 
     status, extra = forge.add_comment(first, "Started"), forge.add_comment(first, "Extra")
-    team.comment(first, "Hello", by="outsider")
+    team.edit_comment(team.comment(first, "Helo", by="outsider"), "Hello")
     forge.edit_comment(status.id, "Done")
     forge.delete_comment(extra.id)
     assert [(each.author, each.body) for each in forge.comments(first)] == [
@@ -82,7 +90,7 @@ def _use_issues(team: Team, forge: Forge) -> int:
 
 
 def _use_pull_requests(team: Team, forge: Forge) -> None:
-    head = team.push(BRANCH, {"a.txt": "one\ntwo\n"}, by="bot")
+    head = team.push(BRANCH, {"a.txt": "one\ntwo\n", "README.md": "Changed.\n"}, by="bot")
     assert forge.find_pull_request(BRANCH, "main") is None
     abandoned = forge.create_pull_request(BRANCH, "main", "Abandoned", "")
     forge.close_pull_request(abandoned.number)
@@ -105,10 +113,17 @@ def _use_pull_requests(team: Team, forge: Forge) -> None:
     assert checks[team.ci_name].url.startswith(team.origin)
     assert forge.log_end(checks["external"], 1_000) == ""
 
-    rejection = team.review(pull.number, "changes_requested", "No", [("a.txt", 2, "Not two")])
+    lines = [("a.txt", 2, "Not two"), ("README.md", -1, "Keep this")]
+    rejection = team.review(pull.number, "changes_requested", "No", lines)
     (review,) = forge.reviews(pull.number)
     assert (review.author, review.verdict, review.commit) == ("maintainer", "changes_requested", head)
-    assert [(each.path, each.line, each.body) for each in review.comments] == [("a.txt", 2, "Not two")]
+    new, old = review.comments
+    assert (new.path, new.line, new.body, new.is_on_old_side) == ("a.txt", 2, "Not two", False)
+    assert (old.path, old.line, old.reply_to, old.is_on_old_side) == ("README.md", 1, None, True)
+    assert "+two" in new.hunk
+    assert "-A project." in old.hunk
+    forge.request_reviews(pull.number, ["bot", "unknown", "maintainer"])
+    assert team.requested_reviewers(pull.number) == ["maintainer"]
     with pytest.raises(MergeRefused):
         forge.merge(pull.number, head, "squash", "Fix")
     team.dismiss(pull.number, rejection)
@@ -119,6 +134,7 @@ def _use_pull_requests(team: Team, forge: Forge) -> None:
         forge.merge(pull.number, team.fetch()["main"], "squash", "Fix")
     until(lambda: _succeeds(lambda: forge.merge(pull.number, head, "squash", "Fix it\n\nTask: fix")))
     merged = forge.pull_request(pull.number)
+    assert forge.queue_entry(pull.number) is None
     assert (merged.state, merged.merged_by, merged.merge_commit) == ("merged", "bot", team.fetch()["main"])
     assert team.git("log", "-1", "--format=%B", "origin/main").startswith(
         f"Fix (#{pull.number})\n\nTask: fix"
@@ -130,9 +146,8 @@ def _use_pull_requests(team: Team, forge: Forge) -> None:
     assert (found.number, found.state, found.branch) == (pull.number, "merged", BRANCH)
 
 
-def _succeeds(merge: Callable[[], None]) -> bool:
+def _succeeds(merge: Callable[[], bool]) -> bool:
     try:
-        merge()
+        return merge()
     except MergeRefused:
         return False
-    return True

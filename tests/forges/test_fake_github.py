@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +41,14 @@ def test_an_invalid_response_is_a_violation(status: int, fields: dict[str, Any])
     operation, _ = find("GET", "/repos/maintainer/project/pulls/1")
     with pytest.raises(Violation):
         operation.document(status, fields)
+
+
+def test_only_an_administrator_can_merge_past_the_queue(make_team: Callable[..., GitHubTeam]) -> None:
+    team = make_team("github", protected=False)
+    team.add_ruleset(merge_queue=True)
+    team.push("fix", {"a": "1"})
+    path = f"pulls/{team.open_pull('fix')}/merge"
+    assert [team.request("PUT", path, by).status_code for by in ("bot", "maintainer")] == [405, 200]
 
 
 def test_only_unchanged_responses_are_free(github_team: GitHubTeam) -> None:

@@ -1,4 +1,4 @@
-"""What only Gitea does: organizations, page sizes, renaming and private logs."""
+"""What only Gitea does: organizations, page sizes, renaming, job states, patterns and private logs."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
 from tessera.swarm.forges import client
 from tessera.swarm.forges.connect import check, open_forge
-from tessera.swarm.forges.model import HIDDEN_ISSUE, IssueLink
+from tessera.swarm.forges.model import HIDDEN_ISSUE, IssueLink, MergeRefused
 from tessera.testing import World
 from tests.forges.gitea import Gitea, GiteaTeam
 from tests.forges.team import TOKEN_VARIABLE, Team
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -25,6 +26,10 @@ def empty(gitea: Gitea, request: pytest.FixtureRequest, tmp_path: Path) -> Itera
     team = GiteaTeam(gitea, request.node.name[5:35].strip("_"), tmp_path)
     with closing(team.http):
         yield team
+
+
+def _warnings(settings: config.Forge, env: dict[str, str]) -> list[str]:
+    return [line.removeprefix("warning: ") for line in check(settings, env) if line.startswith("warning: ")]
 
 
 def test_only_proven_write_access_is_trusted_in_an_organization(empty: Team, world: World) -> None:
@@ -47,8 +52,10 @@ def test_only_proven_write_access_is_trusted_in_an_organization(empty: Team, wor
         assert "outsider" in [user["login"] for user in team.call("GET", "assignees", "bot")]
         trusted = list(filter(forge.is_trusted, ("maintainer", "bot", "outsider", "LISTED", "Ghost")))
         assert trusted == ["maintainer", "bot", "LISTED"]
-        (warning,) = forge.check_access()
+        (warning,) = _warnings(settings, team.env)
         assert "add the account to `trusted`" in warning
+        team.call("POST", "/orgs/company/labels", name="shared", color="#336699")
+        assert (forge.has_label("shared"), forge.has_label("other")) == (True, False)
 
         team.call("PUT", f"/teams/{developers}/members/outsider")
         assert not forge.is_trusted("Outsider")
@@ -69,7 +76,8 @@ def test_lists_span_pages_and_survive_a_new_name(empty: Team, monkeypatch: pytes
     monkeypatch.setattr(client, "PAGE_ITEMS", 2)
     with closing(open_forge(team.settings(), team.env)) as forge:
         team.call("PATCH", "", name="renamed")
-        assert forge.check_access() == [f"{team.repository} has been renamed to maintainer/renamed"]
+        (warning,) = _warnings(team.settings(), team.env)
+        assert warning == f"{team.repository} has been renamed to maintainer/renamed"
         assert [issue.number for issue in forge.open_issues("a,b")] == numbers
         visible = [IssueLink(team.repository, number, True) for number in blockers]
         assert set(forge.blocked_by(blocked)) == {*visible, HIDDEN_ISSUE}
@@ -93,6 +101,52 @@ def test_a_token_that_can_only_read_is_refused(empty: Team) -> None:
         list(check(team.settings(pull_requests=config.PullRequests()), {TOKEN_VARIABLE: token}))
 
 
+_WORKFLOW = """\
+name: ci
+on: {push: {branches-ignore: [main]}}
+jobs:
+  test: {runs-on: tests, steps: [run: make test]}
+  deploy: {runs-on: tests, needs: test, steps: [run: make deploy]}
+"""
+
+
+def test_jobs_rules_and_threads_are_read_as_gitea_means_them(
+    make_team: Callable[..., GiteaTeam], world: World
+) -> None:
+    team = make_team("gitea", {".github/workflows/ci.yml": _WORKFLOW}, ci=False, protected=False)
+    head = team.push("fix", {"a": "1\n"})
+    number = team.open_pull("fix")
+    pattern, name = r"*/{lint,test} \[?\]", "other/ci/test [1]"
+    protection = dict(enable_status_check=True, status_check_contexts=[pattern], required_approvals=1)
+    team.call("POST", "branch_protections", rule_name="m*", **protection)
+    team.call("PATCH", "", has_pull_requests=True, allow_rebase=False)
+    with closing(open_forge(team.settings(), team.env, world.runtime())) as forge:
+
+        def states() -> list[str]:
+            return [job.state for job in sorted(forge.checks(head), key=lambda job: job.name)]
+
+        until(lambda: states() == ["pending", "pending"])  # Gitea calls a job that needs another "blocked"
+        team.finish_job(head, "cancelled")
+        until(lambda: states() == ["skipped", "cancelled"])
+
+        team.review(number, "commented", lines=[("a", 1, "Why?")], by="outsider")
+        team.review(number, "approved", lines=[("a", 1, "Please explain.")])
+        question, reply = (comment for review in forge.reviews(number) for comment in review.comments)
+        assert (question.reply_to, reply.reply_to, reply.author) == (None, question.id, "maintainer")
+
+        rules = forge.rules("main")
+        assert (rules.required_checks, rules.approvals, rules.methods) == ((pattern,), 1, ("merge", "squash"))
+        assert (rules.matches(pattern, name), rules.matches(pattern, "ci/build [1]")) == (True, False)
+        with pytest.raises(MergeRefused, match=r"rebase is disabled \(allowed: merge, squash\)"):
+            forge.merge(number, head, "rebase", "Fix")
+        until(lambda: team.pull(number)["mergeable"])
+        team.post_status(head, "success", "ci/build [1]")
+        with pytest.raises(MergeRefused, match="required status checks"):
+            forge.merge(number, head, "merge", "Fix")
+        team.post_status(head, "success", name)
+        assert forge.merge(number, head, "merge", "Fix")
+
+
 @pytest.mark.slow
 def test_the_owner_gets_the_logs_of_a_private_repository(make_team: Callable[..., Team]) -> None:
     for _ in range(2):  # the second run's number differs from its id
@@ -104,7 +158,7 @@ def test_the_owner_gets_the_logs_of_a_private_repository(make_team: Callable[...
     def read_as(role: str) -> tuple[str, list[str]]:
         with closing(open_forge(settings, {TOKEN_VARIABLE: team.tokens[role]})) as forge:
             (job,) = forge.checks(commit)
-            return forge.log_end(job, 100), forge.check_access()
+            return forge.log_end(job, 100), _warnings(settings, {TOKEN_VARIABLE: team.tokens[role]})
 
     assert read_as("bot") == (f"{team.repository} failed", [])
     team.call("PATCH", "", private=True)

@@ -58,7 +58,9 @@ class Operation:
                     raise Violation(f"{self.id} has no {place} parameter {name}")
                 schema = self._parameters[place, name]["schema"]
                 found[name] = int(text) if schema.get("type") == "integer" and text.isdigit() else text
-                self._check(f"parameter {name}", schema, found[name])
+                # `created` has the format of one time, but its description refers to the syntax of searches.
+                for value in text.split("..") if name == "created" else [found[name]]:
+                    self._check(f"parameter {name}", schema, value)
         if not request.content and not self._body.get("required"):
             return found
         if not request.content or not self._body:

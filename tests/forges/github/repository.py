@@ -89,9 +89,6 @@ class Repository(Merges):
         level = self.permissions.get(username, "read")
         return dict(permission=level, role_name=level, user=self._account(username))
 
-    def issues_list_assignees(self) -> list[Json]:
-        return [self._account(login) for login in self.permissions if not login.endswith("[bot]")]
-
     def graphql(self, query: str, user: str) -> Json:
         """Respond to the GraphQL queries that Tessera sends. The OpenAPI description does not cover them."""
         if query == "{ viewer { login } }":

@@ -129,28 +129,6 @@ class Gitea(RestForge):
     def _may_push(self, login: str) -> bool:
         return Access(self._client, self._path).may_push(login)
 
-    def _check_features(self, repository: documents.Repository) -> Iterator[str]:
-        for kind in ("issues", "pulls") if self._settings.pull_requests else ("issues",):
-            try:  # number 0 never exists, but Gitea first checks the scope, which no other request reveals
-                with suppress(Missing):
-                    self._client.write("PATCH", f"{self._path}/{kind}/0", {})
-            except Rejected as error:
-                if "scope" in error.reason:
-                    raise
-        if not Access(self._client, self._path).is_complete():
-            yield (
-                f"{self._settings.address.host} may not reveal everyone who can push to {self.repository}:"
-                " if a colleague's issues or comments are ignored, add the account to `trusted` under [forge]"
-            )
-        if self._settings.pull_requests and repository.private and repository.has_actions:
-            try:
-                next(self._client.items(f"{self._path}/actions/runs", _Linked, key="workflow_runs"), None)
-            except (Missing, Rejected):
-                yield (
-                    f"{self.login()} may not list the Actions runs of {self.repository}, so agents may get no"
-                    " logs of failed jobs: use the token of the repository's owner"
-                )
-
     def _open_log(self, check: Check) -> AbstractContextManager[Iterator[bytes]] | None:
         if check.job_id is None and (page := self._job_page(check)):  # works if the repository is public
             return self._client.download_public(f"/{self._repository().full_name}{page[0]}/logs")

@@ -88,7 +88,7 @@ class GitHub(RestForge):
         for comment in self._client.items(f"{path}/comments", documents.Comment) if reviews else ():
             comments[comment.pull_request_review_id].append(comment)
         return [
-            review.converted([_line_comment(each, review) for each in comments[review.id]])
+            review.converted([self._line_comment(each, review) for each in comments[review.id]])
             for review in reviews
         ]
 
@@ -145,6 +145,14 @@ class GitHub(RestForge):
         """Send a GraphQL query. On GitHub Enterprise Server, that API is at /api/graphql, beside /api/v3."""
         return self._client.create("/../graphql", {"query": f"{{ {fields} }}"}, dict[str, Any])
 
+    def _line_comment(self, comment: documents.Comment, review: documents.Review) -> Comment:
+        """Convert a line comment. One of Copilot's gets the name under which Copilot submits its reviews."""
+        line = comment.line or comment.original_line
+        converted = comment.converted(line, is_on_old_side=comment.side == "LEFT")
+        is_listed = comment.author.lower() in map(str.lower, self._settings.trusted)
+        is_alias = comment.is_by_app and review.is_by_app and not is_listed
+        return replace(converted, author=review.author) if is_alias else converted
+
     def _with_merge_commit(self, pull: PullRequest) -> PullRequest:
         """Add the merge commit if it is missing, as it is from API version 2026-03-10 on."""
         if pull.state != "merged" or pull.merge_commit:
@@ -152,26 +160,9 @@ class GitHub(RestForge):
         commits = (each.commit_id for each in self._events(pull.number) if each.event == "merged")
         return replace(pull, merge_commit=next(commits, None))
 
-    def _check_features(self, repository: documents.Repository) -> list[str]:
-        if self._settings.pull_requests:
-            try:
-                self.checks(quote(repository.default_branch))
-            except Rejected as error:
-                if error.status == 403:  # other codes mean that the repository is empty
-                    raise
-        return []
-
     def _may_push(self, login: str) -> bool:
         path = f"{self._path}/collaborators/{quote(login, safe='')}/permission"
         try:
             return self._client.get(path, documents.Permission).may_push
         except ForgeNotFound:
             return False
-
-
-def _line_comment(comment: documents.Comment, review: documents.Review) -> Comment:
-    converted = comment.converted(
-        comment.line or comment.original_line, is_on_old_side=comment.side == "LEFT"
-    )
-    # Copilot submits its reviews under one name, and their line comments under another.
-    return replace(converted, author=review.author) if comment.is_by_app and review.is_by_app else converted

@@ -70,31 +70,6 @@ class RestForge(ABC):
     def _merge(self, pull: PullRequest, head: str, strategy: config.Strategy, title: str, body: str) -> bool:
         """Ask the forge to merge a pull request with a commit message. Return True if it is merged."""
 
-    @abstractmethod
-    def _check_features(self, repository: documents.Repository) -> Iterable[str]:
-        """Check the token permissions that are specific to GitHub or to Gitea. Return warnings."""
-
-    def check_access(self) -> list[str]:
-        """Check that the token has the access that the `[forge]` settings need. Return warnings."""
-        login, repository = self.login(), self._repository()
-        if repository.archived:
-            raise ForgeError(f"{self.repository} is archived: unarchive it, or change `url` under [forge]")
-        if repository.permissions and not repository.permissions.push:
-            raise ForgeError(f"the account {login} cannot push to {self.repository}: give it write access")
-        if self._settings.issues and not repository.has_issues:
-            raise ForgeError(f"{self.repository} has issues disabled: enable them in its settings")
-        if self._settings.pull_requests and not repository.has_pull_requests:
-            raise ForgeError(f"{self.repository} has pull requests disabled: enable them in its settings")
-        if self._settings.issues:
-            next(self._client.items(f"{self._path}/issues", documents.Issue, self._ISSUE_FILTER), None)
-        if self._settings.pull_requests:
-            with suppress(ForgeNotFound):  # Gitea has no such list before the first push
-                next(self._client.items(f"{self._path}/pulls", documents.PullRequest), None)
-        warnings = list(self._check_features(repository))
-        if repository.full_name.lower() != self.repository.lower():
-            warnings.append(f"{self.repository} has been renamed to {repository.full_name}")
-        return warnings
-
     def login(self) -> str | None:
         """Return the name of the token's account."""
         self._login = self._login or self._client.get("/user", documents.User).login
