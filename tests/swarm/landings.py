@@ -131,7 +131,7 @@ def files(project: Project, *git_options: str) -> set[str]:
 def predicates(project: Project, revision: str = "main") -> list[dict[str, Any]]:
     """Return the predicates of a commit's statements, read without Tessera's code."""
     commit = project.git("rev-parse", revision)
-    paths = [path for path in project.files(archive.REF) if commit in path]
+    paths = [path for path in project.files(archive.REF) if commit in path and path.endswith(".json")]
     envelopes = (json.loads(project.git("show", f"{archive.REF}:{path}")) for path in paths)
     return [json.loads(base64.b64decode(envelope["payload"]))["predicate"] for envelope in envelopes]
 

@@ -10,10 +10,12 @@ import zlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 import tessera
 from tessera.core.runtime import real_runtime
@@ -24,6 +26,9 @@ from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import signing_directory
 from tessera.swarm.landing.destinations import Destination
+from tessera.swarm.landing.pipeline import Candidate
+from tessera.swarm.lifecycle.outcomes import Landed
+from tessera.swarm.lifecycle.work import work_in
 from tests.swarm import landings
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.landings import predicates
@@ -97,6 +102,14 @@ def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origi
     private = signing_directory() / "private-key"
     assert private.stat().st_mode & 0o777 == 0o600
     key = cli.run("signing-key").strip()
+    (name,) = (name for name in project.files(archive.REF) if name.endswith(".intoto.jsonl"))
+    portable = json.loads(project.git("show", f"{archive.REF}:{name}"))
+    (signature,), payload = portable["signatures"], base64.b64decode(portable["payload"])
+    assert signature["keyid"] == ""  # Go verifiers skip a signature with a key id that is not theirs
+    load_pem_public_key(cli.run("signing-key", "--pem").encode()).verify(
+        base64.b64decode(signature["sig"]),
+        b"DSSEv1 28 application/vnd.in-toto+json %d %b" % (len(payload), payload),
+    )
     assert json.loads(cli.run("signing-key", "--rotate", "--json"))["public_key"] != key
     output = cli.run("verify", "main", "--receipts")
     assert "`test -e README` passed on this commit" in output
@@ -152,7 +165,8 @@ def test_tampering(tmp_path: Path, project: Project, object_format: str) -> None
     git(*advice.split()[1:])
 
     branch, commit = f"origin/{archive.BRANCH}", git("rev-parse", "main")
-    names = sorted(git("ls-tree", "-r", "--name-only", branch).split(), key=lambda name: commit not in name)
+    listed = git("ls-tree", "-r", "--name-only", branch).split()
+    names = sorted((name for name in listed if name.endswith(".json")), key=lambda name: commit not in name)
     own, earlier = (git("show", f"{branch}:{name}") + "\n" for name in names)
     payload = dsse.unverified_payload(own.encode())
     changed = base64.b64encode(payload.replace(b"Do ", b"do ")).decode()
@@ -192,7 +206,7 @@ def test_batch_and_crash(
     landings.land(project, check="true", strategy=strategy)
     attester.Attester(Repository(project.path), print, real_runtime(), publishes=False).retry()
 
-    assert len(project.files(archive.REF)) == 2
+    assert len(project.files(archive.REF)) == 4
     assert project.git("log", "--format=%h", "--diff-filter=M", archive.REF) == ""
     (first,), (last,) = predicates(project, "main~"), predicates(project)
     assert first["check"] == last["check"]
@@ -202,6 +216,56 @@ def test_batch_and_crash(
     assert f"{verified} verified, 1 without a statement" in cli.run("verify", f"{start}..main", code=1)
     if strategy == "merge":
         assert "part of the landing" in cli.run("verify", "main^2")
+
+
+def test_people_and_the_reported_model_are_named(
+    project: Project, swarm: Swarm, cli: InProcess, tmp_path: Path
+) -> None:
+    """People's commits survive a force-push and a squash merge in the statement, even if never fetched."""
+    remote, store = landings.SharedRemote(project, tmp_path), project.store
+    swarm.task("a", "echo 1 > a.txt; git add .; git commit -qm 'By the agent'; echo 2 > a.txt")
+    swarm.work()
+    agents, start = store.results("a")[0].output, project.git("rev-parse", "main")
+    own = project.git("log", "-1", "--format=%an <%ae>", agents["commit"])
+
+    def commit(person: str, parent: str, message: str) -> str:
+        name, _, email = person.removesuffix(">").partition(" <")
+        env = {
+            f"GIT_{role}_{key}": value
+            for role in ("AUTHOR", "COMMITTER")
+            for key, value in (("NAME", name), ("EMAIL", email))
+        }
+        command = ["git", "commit-tree", f"{agents['commit']}^{{tree}}", "-p", parent, "-m", message]
+        return subprocess.check_output(command, cwd=remote.path, env=project.env | env, text=True).strip()
+
+    project.git("push", "--quiet", "origin", f"{agents['commit']}:refs/heads/pr")
+    earlier = commit("Bob <bob@example.org>", agents["commit"], "Fix a typo")
+    remote.git("update-ref", "refs/heads/pr", earlier)
+    repository = Repository(project.path, Landing(push="origin"))
+    repository.remote.fetch("pr")
+    record = {"branch": "pr", "url": "https://forge.example/1", "head": earlier}
+    returned = {"branch": "b", "commit": earlier, "times": 1, "task": "a", "pull_request": record}
+    store.enqueue(queue="fixes", kind="code", brief={"not_landed": returned}, task_id="again1:a")
+    token = store.claim("fixes", "agent").fencing_token
+    store.heartbeat("again1:a", token, checkpoint=store.handover("a").checkpoint)
+    store.register_job("again1:a", token, "job", "reported-model")
+    store.submit("again1:a", token, agents, "a")
+    context = SimpleNamespace(store=store, lease=SimpleNamespace(task_id="land:a", brief={}))
+    candidate = Candidate(store.task("again1:a"), agents, work_in(agents), "Do a", context)
+    signer = attester.Attester(repository, print, real_runtime(), publishes=False)
+
+    def contributors(head: str) -> list[str]:
+        merged = commit("Forge <forge@example.org>", start, f"Squash {head}")
+        remote.git("update-ref", "refs/pull/1/head", head)
+        remote.git("update-ref", "refs/heads/main", merged)
+        repository.remote.fetch("main")
+        signer.record(candidate, Landed(merged, "main", "b", pull_request=record["url"], head=head))
+        output = cli.run("verify", merged)
+        assert "Model        reported-model" in output
+        return [line.split(maxsplit=1)[1] for line in output.splitlines() if "Contributor" in line]
+
+    assert contributors(commit(own, earlier, "Revise\n\nTask: a")) == ["Bob <bob@example.org>"]
+    assert contributors(commit(own, start, "Squashed by hand")) == sorted([own, "Bob <bob@example.org>"])
 
 
 def test_work_that_was_found(project: Project, cli: InProcess) -> None:
@@ -265,12 +329,15 @@ def test_machines(project: Project, origin: Path, tmp_path: Path) -> None:
         repository = Repository(path, Landing(push="origin"))
         assert repository.remote is not None
         own = archive.file_name(f"{number:040}", "task")
-        archive.add(repository.checkout.git, {own: b"own", shared: b"%d" % number})
+        archive.add(
+            repository.checkout.git,
+            {own: b"own", own.replace(".json", archive.PORTABLE): b"copy", shared: b"%d" % number},
+        )
         archive.push(repository.checkout.git, repository.remote, real_runtime())
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(publish, range(3)))
-    assert len(project.git("-C", str(origin), "ls-tree", "-r", "--name-only", archive.BRANCH).split()) == 4
+    assert len(project.git("-C", str(origin), "ls-tree", "-r", "--name-only", archive.BRANCH).split()) == 7
 
 
 def test_receipt_after_retention(project: Project, cli: InProcess, tmp_path: Path) -> None:

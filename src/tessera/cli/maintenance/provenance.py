@@ -28,8 +28,9 @@ _METHODS = {
 
 @click.command("signing-key")
 @click.option("--rotate", is_flag=True, help="Replace the key. This machine still trusts its earlier keys.")
+@click.option("--pem", is_flag=True, help="Print the key in PEM format, for other DSSE verifiers.")
 @options.prints
-def signing_key(emit: options.Body, rotate: bool) -> None:
+def signing_key(emit: options.Body, rotate: bool, pem: bool) -> None:
     """Print the public key that verifies this machine's merges.
 
     When Tessera merges an agent's branch, it signs a record of the merge with this machine's private key.
@@ -46,9 +47,9 @@ def signing_key(emit: options.Body, rotate: bool) -> None:
 
     key = dsse.public_key(keys.secret(rotate=rotate))
     if options.wants_json():
-        emit({"public_key": key, "directory": str(signing_directory())})
+        emit({"public_key": key, "pem": dsse.pem(key), "directory": str(signing_directory())})
     else:
-        click.echo(key)
+        click.echo(dsse.pem(key).strip() if pem else key)
 
 
 def verify(revision: str, keys: Sequence[str], url: str | None, emit: options.Body) -> bool:
@@ -104,6 +105,7 @@ def _details(signed: Signed) -> Iterator[tuple[str, str | None]]:
     yield "Pull request", facts.pull_request
     yield "Agent", facts.agent
     yield "Model", facts.model
+    yield from (("Contributor", name) for name in facts.contributors)
     yield "Source", facts.source
     yield "Left out", facts.left_out
     yield "Receipt", f"{receipt.sha256} (fencing token {receipt.fencing_token})" if receipt else None

@@ -19,6 +19,7 @@ from tessera.swarm.git.remote import PushRejected, Remote
 
 REF: Final = "refs/tessera/provenance"
 BRANCH: Final = "tessera-provenance"  # outside the prefixes of task branches, which clean-up deletes
+PORTABLE: Final = ".intoto.jsonl"  # replaces ".json" in the name of a statement's copy for other verifiers
 PUSH_TRIES: Final = 8
 _MESSAGE: Final = b"Record provenance [skip ci]\n"
 _PATH: Final = re.compile(r"[0-9a-f]{2}/([0-9a-f]{40}|[0-9a-f]{64})\.[0-9a-f]{16}\.json")
@@ -117,7 +118,7 @@ def _merge(git: Git, theirs: str) -> None:
     changes = [
         f"M 100644 {details.split()[3]} {path}\n".encode()
         for details, path in zip(fields[::2], fields[1::2], strict=True)
-        if _PATH.fullmatch(path)
+        if _PATH.fullmatch(path.replace(PORTABLE, ".json"))
     ]
     _commit(git, theirs, ours, changes)
 

@@ -59,7 +59,7 @@ class Attester:
         """
         now = rfc3339_uncached(self._runtime.now_us())
         try:
-            if (statement := facts.collect(self._repository.clone.git, candidate, landed, now)) is None:
+            if (statement := facts.collect(self._repository, candidate, landed, now)) is None:
                 return
             self._outbox.mkdir(exist_ok=True)
             file = self._outbox / archive.file_name(landed.landed, statement.predicate.task.id)
@@ -110,7 +110,9 @@ class Attester:
         if not (files := sorted(self._outbox.glob("*.json"))):
             return
         secret = keys.secret()
-        archive.add(self._git, {file.name: dsse.sign(file.read_bytes(), secret) for file in files})
+        signed = {file: dsse.sign(file.read_bytes(), secret) for file in files}
+        copies = {file.stem + archive.PORTABLE: dsse.without_key_id(signed[file]) for file in files}
+        archive.add(self._git, {file.name: signed[file] for file in files} | copies)
         for file in files:
             file.unlink(missing_ok=True)
 

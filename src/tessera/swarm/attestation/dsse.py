@@ -34,6 +34,15 @@ def public_key(secret: bytes) -> str:
     return f"ed25519:{Ed25519PrivateKey.from_private_bytes(secret).public_key().public_bytes_raw().hex()}"
 
 
+def pem(key: str) -> str:
+    """Convert a public key from the text that `public_key` returns to PEM."""
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+    public = Ed25519PublicKey.from_public_bytes(bytes.fromhex(key.partition(":")[2]))
+    return public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()
+
+
 def sign(payload: bytes, secret: bytes) -> bytes:
     """Sign the in-toto statement `payload`, and return the DSSE envelope as one line of JSON."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -63,6 +72,16 @@ def open_envelope(content: bytes) -> tuple[bytes, str]:
     except InvalidSignature:
         raise ValueError("the signature does not match the signed content") from None
     return envelope.payload, signature.keyid
+
+
+def without_key_id(content: bytes) -> bytes:
+    """Return a copy of an envelope with an empty `keyid`, which the signature does not cover.
+
+    Verifiers that are built on go-securesystemslib skip a signature whose `keyid` is neither empty nor their
+    own name for the key. The original must keep its `keyid`, because every release of Tessera requires it.
+    """
+    envelope = _decode(content)
+    return _encode(envelope.payload, _Signature("", envelope.signatures[0].sig))
 
 
 def unverified_payload(content: bytes) -> bytes:

@@ -2,35 +2,38 @@
 
 from __future__ import annotations
 
+from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
-from tessera.swarm.attestation import statement
+from tessera.swarm.attestation import contributors, statement
 from tessera.swarm.attestation.statement import Approval, Method, Predicate, Receipt, Run, Statement, Task
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.provenance import landed_as
+from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import advances
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed
-from tessera.swarm.lifecycle.work import Work, stored_output, work_in
+from tessera.swarm.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
 from tessera.swarm.review import approvals
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.commit_message import trailers_of
 from tessera.swarm.transcript import recording
 
 
-def collect(git: Git, candidate: Candidate, landed: Landed, now: str) -> Statement | None:
+def collect(repository: Repository, candidate: Candidate, landed: Landed, now: str) -> Statement | None:
     """Build the provenance statement for the merge of `candidate`.
 
     Return None if the task changed nothing and no commit was made.
     """
-    commit, store, work = landed.landed, candidate.context.store, candidate.work
+    git, commit, store, work = repository.clone.git, landed.landed, candidate.context.store, candidate.work
     redact = recording.current().redact  # a command line can contain secrets
     runs = [Run(redact(c.name), c.result, c.commit, c.tree) for c in landed.checked]
     check = next((run for run in runs if run.tree), None)
     method: Method = "found"
     base = None
     if landed.head:
+        contributors.fetch_head(repository, landed.head)
         method, base = "pull-request", _base_of_pull_request(git, commit, landed.head)
     elif (advance := advances.read(candidate.context)) and advance.commit == commit:
         if advance.check:
@@ -53,6 +56,7 @@ def collect(git: Git, candidate: Candidate, landed: Landed, now: str) -> Stateme
         receipt=_receipt(store, task) if task else None,
         agent=agent,
         model=model,
+        contributors=contributors.of(repository, candidate, landed, base) if landed.head and base else (),
         check=check,
         ci=tuple(run for run in runs if not run.tree),
         pull_request=landed.pull_request,
@@ -97,10 +101,16 @@ def _author(store: Tessera, task: TaskView, work: Work) -> tuple[str | None, str
     """Return the names of the agent program and the model that produced `work`.
 
     The names are read from the task's checkpoint if possible. The commit's trailers are only a fallback,
-    because a git hook can rewrite them.
+    because a git hook can rewrite them. A model that was not configured is taken from the reported usage.
     """
+    for earlier in reversed(tasks.lineage_of(store, task)):
+        if (returned := split_brief(task.brief)[1]) and returned.cause == Cause.RESUMED:  # no agent has run
+            task = earlier
     if saved := checkpoint.read(store.handover(task.task_id).checkpoint):
-        return saved.program, saved.model
+        jobs = store.jobs(task.task_id, limit=PAGE_MAX).jobs
+        return saved.program, saved.model or (
+            jobs[-1].model if jobs and jobs[-1].model != saved.program else None
+        )
     trailers = dict(trailers_of(work.message))
     return trailers.get("Agent"), trailers.get("Model")
 

@@ -76,6 +76,7 @@ class Predicate(_Part, frozen=True):
     receipt: Receipt | None = None
     agent: str | None = None
     model: str | None = None
+    contributors: tuple[str, ...] = ()  # the people who committed to the pull request
     check: Run | None = None
     ci: tuple[Run, ...] = ()
     pull_request: str | None = None
