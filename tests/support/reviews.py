@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
 from tessera.library import Tessera
 from tessera.reviews import diffs, questions
-from tessera.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
+from tessera.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Revision, Verdict
 
 COMMIT = "5d1c0e7b9a3f48c2a6e1d40b7f92c83e6a5b1f04"
 _PATCH = """\
@@ -26,9 +28,23 @@ FILES = (
     diffs.File("bin/convert", old_path="convert.sh", new_mode="100755"),
     diffs.File("uv.lock", added=900, removed=4, is_omitted=True),
 )
+_CHANGES = (
+    diffs.File(
+        "src/parser.py", added=1, removed=1, patch="@@ -11 +11 @@\n-    if lines == []:\n+    if not lines:\n"
+    ),
+    diffs.File("restored.py", added=1, patch="@@ -0,0 +1 @@\n+import csv\n"),
+)
+SECOND_ROUND = {
+    "is_repeat": True,
+    "description": "Fix the parser\nIt fails on <empty> files.",
+    "earlier_comments": ("ann requested changes.\n\nsrc/parser.py:11:\n> +    if lines == []:\nUse `not`.",),
+    "revision": Revision("a" * 40, "ann", packed_diff=diffs.pack(diffs.Diff(_CHANGES, 2, 2, 1), 10_000)),
+}
 
 
-def park_for_review(store: Tessera, queue: str, task_id: str, author: Tessera | None = None) -> str:
+def park_for_review(
+    store: Tessera, queue: str, task_id: str, author: Tessera | None = None, **fields: Any
+) -> str:
     """Complete a task as `author`, park its landing for a review, and return the question's id."""
     landings, landing = f"{queue}.landing", f"land:{task_id}"
     for name in (queue, landings):
@@ -55,6 +71,7 @@ def park_for_review(store: Tessera, queue: str, task_id: str, author: Tessera | 
             "approve", "The fix is correct.", (Comment("src/parser.py", 11, "A test would help."),)
         ),
         was_asked=True,
+        **fields,
     )
     store.heartbeat(landing, lease.fencing_token, checkpoint={CHECKPOINT_KEY: msgspec.to_builtins(review)})
     store.park(

@@ -223,6 +223,7 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     shown = cli.run("review", "show", "one")
     assert "The reviewer still requests changes after 1 round." in shown
     assert "    1       -old = 0\n          1 +x = 2 # \\u202e\\x1b[2K\n          » sh: Too small.\n" in shown
+    assert "whole diff, because only the reviewer agent has seen" in shown
     approve, request_changes, _ = advice_in(shown)
     request_changes = request_changes.removesuffix("FILE:LINE:TEXT")
     for comment, problem in (
@@ -255,6 +256,59 @@ def test_a_person_decides_on_each_commit_after_the_agent(
     ]
     assert (agent, person.partition(" ")[2]) == ("sh, reviewer agent", "(tessera review approve)")
     assert (project.git("show", "main:a.py"), len(reviewer.prompts)) == ("x = 3", 3)
+
+
+def test_a_later_review_shows_the_changes_since_the_last_verdict(
+    project: Project, swarm: Swarm, cli: InProcess
+) -> None:
+    swarm.sections["review"], store = {"person": True}, project.store
+    project.commit("a.py", "\n".join(map(str, range(1, 21))))
+    swarm.scripts(
+        "one",
+        "sed -i s/^1$/first/ a.py; echo kept > kept.txt; echo stray > stray.txt",
+        "sed -i s/^first$/second/ a.py; rm stray.txt",
+        "git reset -q --soft $(git merge-base HEAD main); git commit -qm Squashed; echo 3 > third.txt",
+        "echo fourth > third.txt",
+    )
+    store.enqueue(queue=QUEUE, kind="code", brief={"do": "Do one\nMind the gap."}, task_id="one")
+
+    def send_back(*comment: str) -> None:
+        commit = json.loads(cli.run("review", "show", "one", "--json"))["commit"]
+        cli.run("review", "request-changes", "one", "--commit", commit, *comment)
+
+    def changed() -> dict[str, tuple[int, int]]:
+        files = json.loads(cli.run("review", "show", "one", "--json"))["changes"]["files"]
+        return {file["path"]: (file["added"], file["removed"]) for file in files}
+
+    swarm.drain()
+    send_back("--comment", "a.py:1:Rename it.")
+    project.commit("a.py", "\n".join([*map(str, range(1, 20)), "target"]))
+    swarm.drain()
+
+    shown, whole = (cli.run("review", "show", "one", *flag) for flag in ((), ("--whole",)))
+    assert changed() == {"a.py": (1, 1), "stray.txt": (0, 1)}
+    assert f"reviewed commit {review_of(project, 'one').short_commit}." in shown
+    assert all(part in shown for part in ("| Mind the gap.", "| > +first\n  | Rename it.", "one --whole"))
+    assert ("kept.txt" in shown, "kept.txt" in whole, "+target" in shown + whole) == (False, True, False)
+
+    store.cancel("land:again1:one", "later")
+    store.requeue_tasks(["land:again1:one"])
+    swarm.land()
+    send_back("-m", "Add a third file.")
+    project.commit("other.txt", "target")
+    swarm.drain()
+
+    assert changed() == {"third.txt": (1, 0)}
+    assert len(review_of(project, "again2:one").earlier_comments) == 2
+
+    send_back("-m", "Once more.")
+    swarm.land()
+    store.set_retention("tasks", "*", 0)
+    store.remove_expired()
+    swarm.drain()
+
+    shown = cli.run("review", "show", "again3:one")
+    assert all(part in shown for part in ("no earlier review is available", "kept.txt", "| Once more."))
 
 
 def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProcess) -> None:
@@ -373,7 +427,10 @@ def test_a_conflict_after_an_approval_needs_a_new_one(project: Project, swarm: S
 
     assert "Conflicts in README" in messages
     assert "needs review: Do one" in messages
-    assert "-user\n          1 +both" in cli.run("review", "show", "one")
+    shown = cli.run("review", "show", "one")
+    assert all(
+        part in shown for part in ("-user\n          1 +both", "with the target: 'README'", "| Conflicts")
+    )
     assert project.git("show", "main:README") == "user"
 
 

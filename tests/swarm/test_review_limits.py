@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from tessera.reviews import diffs
-from tessera.swarm.review import prompt
-from tessera.swarm.review.preview import PACKED_DIFF_CHARS_MAX
+from tessera.reviews.verdicts import Review, Revision
+from tessera.swarm.review import history, prompt
+from tessera.swarm.review.history import CONTENT_CHARS_MAX
 
 APPROVAL = '{"review": "rv_1", "decision": "approve"}'
 
@@ -17,12 +20,30 @@ def test_a_diff_of_many_files_fits_and_counts_what_it_leaves_out() -> None:
     names = [hashlib.sha256(b"%d" % number).hexdigest() for number in range(10_000)]
     files = tuple(diffs.File(name, added=1, patch="@@ -0,0 +1 @@\n+x\n") for name in names)
 
-    packed = diffs.pack(diffs.Diff(files, len(files), len(files), 0), PACKED_DIFF_CHARS_MAX)
+    packed = diffs.pack(diffs.Diff(files, len(files), len(files), 0), CONTENT_CHARS_MAX)
 
     diff = diffs.unpack(packed)
-    assert len(packed) <= PACKED_DIFF_CHARS_MAX
+    assert len(packed) <= CONTENT_CHARS_MAX
     assert diff.size == "10,000 files, +10,000 -0"
     assert f"and {10_000 - len(diff.files):,} of those are not even listed" in diff.truncation
+
+
+def test_the_context_of_a_later_review_shares_the_room_of_the_diff(monkeypatch: pytest.MonkeyPatch) -> None:
+    names = [hashlib.sha256(b"%d" % number).hexdigest() for number in range(2_000)]
+    diff = diffs.Diff(tuple(map(diffs.File, names)), len(names), 0, 0)
+    returned = {"branch": "", "commit": "abcd", "why": "\0" * 9_000, "causes": ["person"]}
+    rounds = [
+        SimpleNamespace(brief={"do": "\0" * 9_000, "not_landed": returned | {"times": times}})
+        for times in range(50)
+    ]
+    monkeypatch.setattr(history.tasks, "lineage_of", lambda *_: rounds)
+    candidate = SimpleNamespace(task=rounds[-1], context=SimpleNamespace(store=None))
+
+    review = history.completed(Review(*[""] * 7, (), revision=Revision("", "")), candidate, diff, diff)
+
+    assert len(msgspec.json.encode(review)) < CONTENT_CHARS_MAX + 300
+    assert review.earlier_comments[0] == "[Earlier comments are omitted.]"
+    assert len(review.diff.files) > len(review.revision.diff.files) > 0
 
 
 def test_only_the_verdict_at_the_end_counts() -> None:

@@ -61,7 +61,7 @@ def answer_for(review: Review, verdict: Verdict) -> dict[str, Any]:
     Raise `InvalidRequest` if a comment is on a line outside the diff, or if a request for changes has no
     comment.
     """
-    verdict.validate(review.diff)
+    verdict.validate(review.diff, review.revision.diff if review.revision else None)
     return {"commit": review.commit, **msgspec.json.decode(msgspec.json.encode(verdict))}
 
 

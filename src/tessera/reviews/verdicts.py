@@ -52,8 +52,8 @@ class Verdict(Struct, frozen=True):
         """True if the verdict has an overall comment or at least one line comment."""
         return bool(self.comment.strip() or self.comments)
 
-    def validate(self, diff: diffs.Diff) -> None:
-        """Check this verdict against the reviewed `diff`.
+    def validate(self, diff: diffs.Diff, changes: diffs.Diff | None = None) -> None:
+        """Check this verdict against the reviewed `diff`, and the `changes` since an earlier review.
 
         Raise `InvalidRequest` if a comment is on a line outside the diff, or if a request for changes has no
         comment.
@@ -61,6 +61,9 @@ class Verdict(Struct, frozen=True):
         if self.decision == REQUEST_CHANGES and not self.has_reasons:
             raise InvalidRequest("a request for changes needs a comment: say what the agent should change")
         for comment in self.comments:
+            revised = changes.file(comment.file) if changes else None
+            if revised and any(line.new == comment.line for line in revised.lines()):
+                continue
             if (file := diff.file(comment.file)) is None:
                 if len(diff.files) == diff.file_count:
                     raise InvalidRequest(
@@ -71,6 +74,32 @@ class Verdict(Struct, frozen=True):
                     f"cannot comment on {comment.place}: the diff does not show that line. Use a line"
                     " number in the new file or, for a removed line, its old number with a minus sign"
                 )
+
+
+class Revision(Struct, frozen=True, omit_defaults=True):
+    """What the author has changed since a person's last review.
+
+    The diff's old side exists in no commit, so a comment cannot refer to its removed lines.
+    """
+
+    since: str  # the commit that was reviewed
+    person: str
+    shown_whole: str = ""  # names the files that are compared with the target branch instead
+    packed_diff: str = ""
+
+    @property
+    def diff(self) -> diffs.Diff:
+        """The changes. They are decompressed on each access."""
+        return diffs.unpack(self.packed_diff)
+
+    @property
+    def explanation(self) -> str:
+        """A description of the diff, for the person who reviews it."""
+        whole = f" Conflicting or previously hidden files are compared with the target: {self.shown_whole}."
+        return (
+            f"These are the changes since {self.person} reviewed commit {self.since[:COMMIT_CHARS_SHOWN]}."
+            f"{whole if self.shown_whole else ''} A verdict applies to the whole commit."
+        )
 
 
 class Review(Struct, frozen=True, omit_defaults=True):
@@ -93,11 +122,23 @@ class Review(Struct, frozen=True, omit_defaults=True):
     escalation: str = ""  # why a person decides in place of the agent
     was_asked: bool = False  # a person has to decide, even if the settings change
     approvers: tuple[str, ...] = ()  # set once the commit may land
+    description: str = ""  # of the task
+    earlier_comments: tuple[str, ...] = ()  # why each earlier round was sent back, oldest first
+    revision: Revision | None = None
 
     @property
     def diff(self) -> diffs.Diff:
         """The changes under review. They are decompressed on each access."""
         return diffs.unpack(self.packed_diff)
+
+    @property
+    def why_whole(self) -> str:
+        """A sentence that says why revised work has no `revision`, or an empty string."""
+        if self.revision or not (self.is_repeat or self.earlier_comments):
+            return ""
+        if not self.is_repeat:
+            return "This is the whole diff, because only the reviewer agent has seen the earlier versions."
+        return "This is the whole diff, because no earlier review is available to compare with."
 
     @property
     def short_commit(self) -> str:
@@ -112,9 +153,11 @@ class Review(Struct, frozen=True, omit_defaults=True):
 
 def without_diff(checkpoint: Any) -> Any:
     """Return a task's saved state (`checkpoint`) for display, without the compressed review diff."""
-    if review_in(checkpoint) is None:
+    if (review := review_in(checkpoint)) is None:
         return checkpoint
-    return checkpoint | {CHECKPOINT_KEY: checkpoint[CHECKPOINT_KEY] | {"packed_diff": "…"}}
+    saved, cut = checkpoint[CHECKPOINT_KEY], {"packed_diff": "…"}
+    revision = {"revision": saved["revision"] | cut} if review.revision else {}
+    return checkpoint | {CHECKPOINT_KEY: saved | cut | revision}
 
 
 def review_in(checkpoint: Any) -> Review | None:

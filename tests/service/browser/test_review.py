@@ -23,6 +23,9 @@ def test_a_review_needs_no_script_and_no_mouse(
         page = open_page(path, color_scheme=scheme)
         sign_in(page, service.admin)
         assert violations(page) == []
+    page.set_viewport_size({"width": 390, "height": 800})
+    sizes = "cells => cells.map(cell => getComputedStyle(cell).fontSize)"
+    assert len(set(page.locator(".diff .context :is(td, button)").evaluate_all(sizes))) == 1
 
     page = open_page("/admin/tasks/fix-parser", java_script_enabled=False)
     sign_in(page, service.admin)

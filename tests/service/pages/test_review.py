@@ -14,7 +14,37 @@ from tessera.client import Client
 from tessera.core.errors import Forbidden
 from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import HOST, RunningService
-from tests.support.reviews import COMMIT, park_for_review
+from tests.support.reviews import COMMIT, SECOND_ROUND, park_for_review
+
+
+def test_a_second_review_opens_with_the_changes(
+    service: RunningService, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    with tessera.open(str(service.store)) as store:
+        question_id = park_for_review(store, queue, f"{queue}-task", **SECOND_ROUND)
+    path, ui = f"/work/reviews/{question_id}", ui_client(service.admin)
+
+    page, html = ui.get(path), ui.http.get(path).text
+    assert all(
+        part in page.text for part in ("<empty> files", "Use `not`.", "since ann reviewed commit aaaa")
+    )
+    assert ("bin/convert" in html, "bin/convert" in ui.get(f"{path}?diff=whole").text) == (False, True)
+    assert '<span class="keyword">if</span> <span class=" word">not </span>lines:' in html
+    assert [each["value"] for each in page.named("button") if each.get("name") == "open"] == [
+        "at.0.11",
+        "at.4.1",
+    ]
+
+    drafts = {"at.0.11": "Better.", "at.4.1": "Not in the whole diff."}
+    whole = Page(ui.send(path, path, 200, show="whole", **drafts).text)
+    assert "bin/convert" in whole.text
+    assert [area["name"] for area in whole.named("textarea")] == [*drafts, "comment"]
+    ui.send(path, path, decision="request-changes", **drafts)
+    answer = service.get(f"/v1/questions/{question_id}").json["answer"]
+    assert (answer["commit"], [each["file"] for each in answer["comments"]]) == (
+        COMMIT,
+        ["src/parser.py", "restored.py"],
+    )
 
 
 def test_a_person_comments_on_lines_and_decides_once(

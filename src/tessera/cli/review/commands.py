@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -85,10 +86,13 @@ def list_reviews(store: Tessera, emit: Any, queue: str | None) -> None:
 
 @review.command()
 @_TASK
+@click.option("--whole", is_flag=True, help="Show the whole diff, even after an earlier review.")
 @options.prints
 @options.takes_store
-def show(store: Tessera, emit: Any, task_id: str) -> None:
+def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
     """Show the diff that is waiting for review.
+
+    If a person has reviewed an earlier version, show only what has changed since.
 
     \b
     Example:
@@ -97,7 +101,7 @@ def show(store: Tessera, emit: Any, task_id: str) -> None:
     from tessera.cli.review import lookup, views
 
     pending = lookup.of_task(store, task_id)
-    emit(pending, wire=views.document(pending))
+    emit(replace(pending, shows_whole=whole), wire=views.document(pending))
 
 
 @review.command()

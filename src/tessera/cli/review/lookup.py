@@ -61,6 +61,7 @@ class Pending:
 
     question: Question
     review: Review
+    shows_whole: bool = False  # even if the changes since an earlier review are known
 
     @property
     def task_id(self) -> str:

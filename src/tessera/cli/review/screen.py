@@ -40,6 +40,7 @@ class ReviewScreen:
         self._lines: list[tuple[Text, views.Row]] = []  # a long row is wrapped, so that nothing is hidden
         self._cursor = self._first = 0
         self._message = ""
+        self._shows_whole = False
 
     def run(self) -> str:
         """Show the review until the user leaves it. Return a message about the verdict, if there is one."""
@@ -73,6 +74,8 @@ class ReviewScreen:
                     return ""
                 if key:
                     self._message, is_drawn = "", False
+                if key == "w":
+                    self._shows_whole, size = not self._shows_whole, None
                 if key in _DECISIONS or (key == "c" and self._row.line):
                     return key
                 self._move(key)
@@ -83,7 +86,7 @@ class ReviewScreen:
 
     def _lay_out(self) -> None:
         width, self._lines = max(1, self._console.width - len(_CURSOR)), []
-        for row in views.rows(self.pending.review, list(self._drafts.values())):
+        for row in views.rows(self.pending.review, list(self._drafts.values()), whole=self._shows_whole):
             text = Text.assemble(*row.parts)
             pieces = [text] if text.cell_len <= width else text.wrap(self._console, width, overflow="fold")
             self._lines += [(piece, row) for piece in pieces]
@@ -114,7 +117,8 @@ class ReviewScreen:
         )
         window.head = Text(head, "bold", no_wrap=True, overflow="ellipsis")
         comment = "c comment  " if self._row.line else ""
-        keys = f"Up/Down  n/p file  {comment}a approve  r request changes  x reject  q back"
+        other = f"w {'changes' if self._shows_whole else 'whole diff'}  " if review.revision else ""
+        keys = f"Up/Down  n/p file  {other}{comment}a approve  r request changes  x reject  q back"
         message = f"{visible(self._message)}\n" if self._message else ""
         window.foot = Text.assemble((message, "yellow"), (keys, "bold"))
         room = max(1, console.height - 1 - len(window.foot.wrap(console, console.width)))

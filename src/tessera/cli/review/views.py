@@ -9,8 +9,8 @@ from typing import Any, Final, NamedTuple
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.review.lookup import Decided, Entries, Pending
-from tessera.reviews import display
-from tessera.reviews.diffs import File
+from tessera.reviews import display, highlighting, questions
+from tessera.reviews.diffs import Diff, File
 from tessera.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
 
 _STYLES: Final = {"added": "green", "removed": "red", "hunk": "cyan", "note": "dim", "context": ""}
@@ -32,17 +32,23 @@ class Row(NamedTuple):
     starts_file: bool = False
 
 
-def rows(review: Review, drafts: Sequence[Comment] = ()) -> Iterator[Row]:
-    """Yield the lines that display `review`. `drafts` are the user's unsent line comments."""
-    diff, verdict = review.diff, review.verdict
+def rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False) -> Iterator[Row]:
+    """Yield the lines that display `review`. `drafts` are the user's unsent line comments.
+
+    Unless `whole` is set, the diff has only the changes since a person's last review, if these are known.
+    """
+    revision, verdict = None if whole else review.revision, review.verdict
+    diff = (revision or review).diff
     yield from _text(display.one_line(review.title), "bold")
-    yield from _text(f"{review.branch} into {review.into}, commit {review.short_commit}, {diff.size}")
+    yield from _text(f"{review.branch} into {review.into}, commit {review.short_commit}, {review.diff.size}")
     warning = diff.truncation and f"{diff.truncation} In the repository, run: {review.git_command}"
     includes = "\n".join(map(display.one_line, review.includes))
     for heading, text, style in (
         (warning, "", "bold yellow"),
         (review.escalation and f"You decide. {review.escalation}", "", "yellow"),
         (includes and "The diff includes unlanded work of other tasks:", includes, "yellow"),
+        (review.description not in ("", review.title) and "The task:", review.description, "bold"),
+        (review.earlier_comments and "Earlier comments:", "\n\n".join(review.earlier_comments), "bold"),
         (review.summary and "The author's summary:", review.summary, "bold"),
     ):
         if heading:
@@ -55,15 +61,18 @@ def rows(review: Review, drafts: Sequence[Comment] = ()) -> Iterator[Row]:
         for comment in verdict.comments:
             yield from _text(f"{comment.place}: {comment.text}", indent="  | ")
     comments += [("you", comment) for comment in drafts]
+    if scope := f"{revision.explanation} ({diff.size})" if revision else review.why_whole:
+        yield from (Row(()), *_text(scope, "bold"))
     for file in diff.files:
-        yield from _file(file, [(name, comment) for name, comment in comments if comment.file == file.path])
+        own = [(name, comment) for name, comment in comments if comment.file == file.path]
+        yield from _file(file, own, is_whole=revision is None)
     if warning:
         yield from (Row(()), *_text(warning, "bold yellow"))
 
 
 def document(pending: Pending) -> dict[str, Any]:
     """Return the output of `tessera review show --json`."""
-    review, diff = pending.review, pending.review.diff
+    review, revision = pending.review, pending.review.revision
     shown = (
         "title",
         "commit",
@@ -75,7 +84,19 @@ def document(pending: Pending) -> dict[str, Any]:
         "reviewer",
         "verdict",
         "escalation",
+        "description",
+        "earlier_comments",
     )
+    return {
+        "task_id": pending.task_id,
+        "question_id": pending.question.question_id,
+        **{name: getattr(review, name) for name in shown},
+        **_diff_fields(review.diff),
+        "changes": revision and {"since": revision.since, **_diff_fields(revision.diff)},
+    }
+
+
+def _diff_fields(diff: Diff) -> dict[str, Any]:
     fields = (
         "path",
         "old_path",
@@ -88,26 +109,27 @@ def document(pending: Pending) -> dict[str, Any]:
         "patch",
     )
     return {
-        "task_id": pending.task_id,
-        "question_id": pending.question.question_id,
-        **{name: getattr(review, name) for name in shown},
         "is_truncated": bool(diff.truncation),
         "file_count": diff.file_count,
         "files": [{name: getattr(file, name) for name in fields} for file in diff.files],
     }
 
 
-def _file(file: File, comments: Sequence[tuple[str, Comment]]) -> Iterator[Row]:
+def _file(file: File, comments: Sequence[tuple[str, Comment]], *, is_whole: bool) -> Iterator[Row]:
     remarks = "".join(f"  ({remark})" for remark in file.remarks)
     yield Row(())
     heading = display.one_line(f"=== {file.path}  +{file.added} -{file.removed}{remarks}")
     yield Row(((heading, "bold"),), file.path, starts_file=True)
-    for line in file.lines():
-        numbers = f"{line.old or '':>{_NUMBER_WIDTH}} {line.new or '':>{_NUMBER_WIDTH}} "
+    for line, spans in highlighting.highlighted(file, syntax=False):
+        old, number = (line.old, line.number) if is_whole else (None, line.new)
+        numbers = f"{old or '':>{_NUMBER_WIDTH}} {line.new or '':>{_NUMBER_WIDTH}} "
         style = _STYLES[line.kind]
-        yield Row(((numbers, "dim"), (line.sign, style), *_parts(line.text, style)), file.path, line.number)
+        code = (
+            part for span in spans for part in _parts(span.text, style + " bold underline" * span.is_changed)
+        )
+        yield Row(((numbers, "dim"), (line.sign, style), *code), file.path, number)
         for name, comment in comments:
-            if comment.line == line.number:
+            if comment.line == number:
                 yield from _text(f"{name}: {comment.text}", "yellow", " " * 2 * _NUMBER_WIDTH + "» ")
 
 
@@ -129,7 +151,11 @@ def _pending(pending: Pending) -> Renderable:
         f"\nTo request changes: tessera review request-changes {target} --comment FILE:LINE:TEXT"
         f"\nTo reject: tessera review reject {target}"
     )
-    parts = [part for row in rows(pending.review) for part in (*row.parts, ("\n", ""))]
+    if pending.review.revision and not pending.shows_whole:
+        commands += f"\nTo see the whole diff: {questions.command_for(pending.task_id)} --whole"
+    parts = [
+        part for row in rows(pending.review, whole=pending.shows_whole) for part in (*row.parts, ("\n", ""))
+    ]
     return Text.assemble(*parts, (commands, ""))
 
 

@@ -17,7 +17,6 @@ from tessera import models
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.reviews import questions
-from tessera.reviews.diffs import Diff
 from tessera.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review, Verdict, review_in
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageActions, PageRequest, check_query, redirect
@@ -33,14 +32,15 @@ class ReviewPage(Handlers):
 
     async def show(self, request: PageRequest) -> Response:
         """Show the diff that a review request asks a person to approve."""
-        check_query(request.fields)
+        check_query(request.fields, "diff")
         return await self._page(request, *await self._load(request))
 
     async def submit(self, request: PageRequest) -> Response:
         """Handle the review form, and record the reviewer's decision.
 
         Clicking a line number in the diff also submits the form, but without a decision. The page is then
-        shown again with a comment box on that line.
+        shown again with a comment box on that line. So does switching between the whole diff and the changes
+        since the last review.
         """
         question, review = await self._load(request)
         decision = request.form_value("decision")
@@ -58,7 +58,7 @@ class ReviewPage(Handlers):
                 raise InvalidState(
                     "this review was already answered, or its task is no longer waiting for it"
                 )
-            drafts = _drafts(request, review.diff)
+            drafts = _drafts(request, _paths(review))
             comments = [Comment(*place, text) for place, text in drafts.items() if text]
             fields = {"decision": decision, "comment": _entered(request, "comment"), "comments": comments}
             answer = questions.answer_for(review, msgspec.convert(fields, Verdict))
@@ -95,21 +95,24 @@ class ReviewPage(Handlers):
         problem: str = "",
         status: int = HTTPStatus.OK,
     ) -> Response:
-        diff = review.diff
+        wanted = request.form_value("show") or request.form_value("diff") or request.fields.get("diff")
+        revision, paths = None if wanted == "whole" else review.revision, _paths(review)
         own = questions.verdict_in(_decoded(question.answer)) if question.answered_at else None
         notes: dict[tuple[str, int], list[tuple[str, str]]] = {}
         for name, verdict in ((review.reviewer, review.verdict), (question.answered_by or "the owner", own)):
             for comment in verdict.comments if verdict else ():
                 notes.setdefault((comment.file, comment.line), []).append((name, comment.text))
-        opened = _place(request.form_value("open"), diff)
-        drafts = {place: text for place, text in _drafts(request, diff).items() if text}
+        opened = _place(request.form_value("open"), paths)
+        drafts = {place: text for place, text in _drafts(request, paths).items() if text}
         return await self._attention.page(
             request,
             "review.html",
             status,
             question=question,
             review=review,
-            diff=diff,
+            diff=(revision or review).diff,
+            revision=revision,
+            indexes={path: index for index, path in enumerate(paths)},
             own=own,
             is_open=await self._is_open(request, question),
             notes=notes,
@@ -148,16 +151,22 @@ async def path_for_task(actions: PageActions, request: PageRequest, task: models
     return None
 
 
-def _drafts(request: PageRequest, diff: Diff) -> dict[tuple[str, int], str]:
+def _paths(review: Review) -> list[str]:
+    """Return the files of both of a review's diffs. The form refers to a file by its index in this list."""
+    files = review.diff.files + (review.revision.diff.files if review.revision else ())
+    return list(dict.fromkeys(file.path for file in files))
+
+
+def _drafts(request: PageRequest, paths: list[str]) -> dict[tuple[str, int], str]:
     """Return the draft line comments in the submitted review form, keyed by (file path, line)."""
-    return {place: _entered(request, name) for name in request.form if (place := _place(name, diff))}
+    return {place: _entered(request, name) for name in request.form if (place := _place(name, paths))}
 
 
-def _place(name: str, diff: Diff) -> tuple[str, int] | None:
+def _place(name: str, paths: list[str]) -> tuple[str, int] | None:
     found = _PLACE.fullmatch(name)
-    if found is None or int(found[1]) >= len(diff.files):
+    if found is None or int(found[1]) >= len(paths):
         return None
-    return diff.files[int(found[1])].path, int(found[2])
+    return paths[int(found[1])], int(found[2])
 
 
 def _entered(request: PageRequest, name: str) -> str:

@@ -18,7 +18,7 @@ from tessera.core.limits import SECOND_US, SHOWN_CHARS_MAX
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.timestamps import instant_us, rfc3339
-from tessera.reviews import display
+from tessera.reviews import display, highlighting
 from tessera.service.pages.sparklines import sparkline
 from tessera.service.pages.time_axis import span
 from tessera.service.pages.wording import readable_error, readable_title, state_name, yes_or_no
@@ -85,6 +85,7 @@ def _environment() -> Environment:
         sparkline=sparkline,
         error_summary=error_summary,
         work_in=work_in,
+        highlighted_lines=highlighting.highlighted,
         state_name=state_name,
         yes_or_no=yes_or_no,
         readable_title=readable_title,

@@ -22,11 +22,10 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.read_only import throwaway
+from tessera.swarm.review import history
 from tessera.swarm.runners.commit_message import summary_of
 from tessera.swarm.workspace.workspaces import Workspaces
 
-# With the reviewer agent's verdict, these keep a review below 58 KiB.
-PACKED_DIFF_CHARS_MAX: Final = 40_000
 SUMMARY_BYTES_MAX: Final = 2_000
 AUTHORS_CHARS_MAX: Final = 3_000
 INCLUDES_MAX: Final = 10
@@ -58,6 +57,7 @@ def merged(
             worktree = cleanup.enter_context(new)
         except (GitError, OSError) as error:
             raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error
+        baseline = history.baseline(repository, worktree, candidate, onto)
         tip = History(repository, say, may_sign=False).add(worktree, onto, candidate)
         if isinstance(tip, NeedsChanges):
             yield tip
@@ -65,6 +65,9 @@ def merged(
         git, work = repository.clone.git, candidate.work
         output = git.run("diff-tree", *diffs.GIT_OPTIONS, onto, tip)
         diff = diffs.parse(output)
+        changes = (
+            diffs.parse(git.run("diff-tree", *diffs.GIT_OPTIONS, baseline.tree, tip)) if baseline else None
+        )
         own = _earlier_rounds(candidate)
         others = (commit for commit in work.includes if commit not in own)
         unlanded = [commit for commit in others if not provenance.landed_as(git, commit, onto, *work.bases)]
@@ -80,13 +83,14 @@ def merged(
             into=repository.target,
             onto=onto,
             digest=hashlib.sha256(output).hexdigest()[:16],
-            packed_diff=diffs.pack(diff, PACKED_DIFF_CHARS_MAX),
+            packed_diff="",
             authors=_authors(candidate, has_others=bool(unlanded)),
             summary=fitted(summary_of(str(candidate.output.get("answer") or "")), SUMMARY_BYTES_MAX),
             includes=tuple(includes),
             is_repeat=any(cause != Cause.REVIEWER for cause in candidate.causes),
+            revision=baseline.revision if baseline else None,
         )
-        yield Preview(worktree, tip, diff, review)
+        yield Preview(worktree, tip, diff, history.completed(review, candidate, diff, changes))
 
 
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:

@@ -16,7 +16,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.limits import PAGE_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.safe_text import shortened
 from tessera.library import Tessera
@@ -26,13 +25,12 @@ from tessera.reviews.verdicts import APPROVE, CHECKPOINT_KEY, REJECT, Review, Ve
 from tessera.swarm import blockers
 from tessera.swarm.git import provenance
 from tessera.swarm.landing.destinations import Destination
-from tessera.swarm.landing.included import WITHDRAWN
 from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import checkpoint
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.work import Cause, fitted
 from tessera.swarm.read_only.agent import AgentError
-from tessera.swarm.review import feedback, preview
+from tessera.swarm.review import feedback, history, preview
 from tessera.swarm.review.preview import Preview
 from tessera.swarm.review.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
 from tessera.swarm.spec import WorkerSpec
@@ -218,15 +216,7 @@ class ReviewStage:
 
 
 def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
-    """Return `(verdict, name)` for the person who answered `review`, or None if no one has.
-
-    Verdicts on a different commit or diff do not count.
-    """
-    schema = questions.schema_for(review)
-    for asked in reversed(context.store.questions(context.lease.task_id, limit=PAGE_MAX).questions):
-        if asked.answer_schema == schema and asked.answered_at and asked.answered_by != WITHDRAWN:
-            return questions.verdict_in(asked.answer), asked.answered_by or "the store's owner"
-    return None
+    return history.answer_to(context.store, context.lease.task_id, review)
 
 
 def _save(context: Context, review: Review) -> None:
