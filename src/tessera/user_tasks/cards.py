@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from tessera.access.grants import Caller
 from tessera.core.errors import NotFound
@@ -17,11 +17,11 @@ from tessera.storage.port import Transaction
 from tessera.user_tasks import stored
 from tessera.user_tasks.chains import Chain
 from tessera.user_tasks.loading import Loader, Step, by_serial
-from tessera.user_tasks.names import round_of, short_title
+from tessera.user_tasks.names import RETURNED, Cause, round_of, short_title
 from tessera.user_tasks.stages import FINAL_STAGES, Position, Stage, Stages
 
 AWAITED_MAX: Final = 3  # dependencies that a card names
-_BRIEF_CHARS_MAX: Final = 20_000  # a longer brief is not read to shorten a title
+_BRIEF_CHARS_MAX: Final = 100_000  # a longer brief is not read
 _STATES: Final = {
     Stage.QUEUED: "ready",
     Stage.LANDED: "done",
@@ -37,6 +37,28 @@ class Dependency(Struct, frozen=True):
     task_id: str
     title: str
     stage: Stage
+
+
+class Issue(Struct, frozen=True):
+    """The forge issue from which a task was created."""
+
+    repository: str
+    number: int
+    url: str
+
+    @property
+    def link(self) -> str | None:
+        """The issue's URL, or None unless it is an HTTP or HTTPS URL."""
+        return stored.Record("", url=self.url).link
+
+
+class _Returned(Struct, frozen=True):
+    causes: tuple[str, ...] = ()
+
+
+class _Brief(Struct, frozen=True):
+    forge_issue: Issue | None = None
+    returned: _Returned = field(default=_Returned(), name=RETURNED)
 
 
 class Card(Struct, frozen=True):
@@ -58,6 +80,7 @@ class Card(Struct, frozen=True):
     model: str
     cost_usd: float
     sent_back: int
+    issue: Issue | None
     pull_request: stored.Record | None
     can_retry: bool
     can_cancel: bool
@@ -145,13 +168,18 @@ class CardMaker:
         steps = (step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts)
         self._spending = by_serial(loader.tx, "spending_of_tasks", steps)
         self.cost_usd: float = sum(row.cost_usd for row in self._spending.values())
+        self._briefs: dict[int, bytes] = {}  # by serial
         self.checkpoints: dict[int, stored.Checkpoint] = {}  # of the cards' tasks and landings, by serial
 
     def cards(self, entries: Sequence[tuple[Chain[Step], Position]]) -> list[Card]:
         """Build a `Card` (a task's summary on the kanban board) for each task in `entries`."""
         tx, chains = self._loader.tx, [chain for chain, _ in entries]
         awaited = [each for _, position in entries for each in position.waits_for[:AWAITED_MAX]]
-        titles = self._titles([chain.tasks[0] for chain in (*chains, *awaited)])
+        firsts = [chain.tasks[0] for chain in (*chains, *awaited)]
+        described = (*firsts, *(chain.tasks[-1] for chain in chains))
+        rows = by_serial(tx, "short_briefs_of_tasks", described, chars=_BRIEF_CHARS_MAX)
+        self._briefs = {serial: row.text for serial, row in rows.items()}
+        titles = self._titles(firsts)
         started = [step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts]
         workers = {serial: row.worker for serial, row in by_serial(tx, "last_workers", started).items()}
         for serial, row in by_serial(tx, "progress_of_tasks", started).items():
@@ -163,8 +191,11 @@ class CardMaker:
         self, chain: Chain[Step], position: Position, titles: dict[str, str], workers: dict[int, str]
     ) -> Card:
         first, last = chain.tasks[0], chain.last
-        agent = model = ""
-        for step in () if position.waits_for else sorted(chain.tasks, key=lambda step: step.row.serial):
+        rounds, agent, model = max(round_of(step.task_id)[0] for step in chain.tasks), "", ""
+        causes = reversed(self._brief(chain.tasks[-1]).returned.causes)
+        resumed = {rounds - age for age, cause in enumerate(causes) if cause == Cause.RESUMED}
+        worked = (step for step in chain.tasks if round_of(step.task_id)[0] not in resumed)
+        for step in () if position.waits_for else sorted(worked, key=lambda step: step.row.serial):
             serial = step.row.serial
             saved, spent = self.checkpoints.get(serial, stored.Checkpoint()), self._spending.get(serial)
             worker = (step.row.worker or workers.get(serial, "")).partition("@")[0]
@@ -186,11 +217,15 @@ class CardMaker:
             agent=agent,
             model="" if model == agent else model,
             cost_usd=sum(spent.cost_usd for spent in spending if spent),
-            sent_back=max(round_of(step.task_id)[0] for step in chain.tasks),
+            sent_back=max(0, rounds - len(resumed)),
+            issue=self._brief(first).forge_issue,
             pull_request=self._pull_request(chain),
             can_retry=last.row.state in FAILED,
             can_cancel=last.row.state not in ENDED,
         )
+
+    def _brief(self, step: Step) -> _Brief:
+        return stored.decode(self._briefs.get(step.row.serial), _Brief) or _Brief()
 
     def _pull_request(self, chain: Chain[Step]) -> stored.Record | None:
         for landing in reversed(chain.landings):
@@ -200,14 +235,13 @@ class CardMaker:
             if landing.row.state == DONE:
                 outcome = self._loader.outcomes.get(landing.task_id)
                 if isinstance(outcome, stored.Landed) and outcome.pull_request:
-                    return stored.Record(outcome.branch, url=outcome.pull_request)
+                    return stored.Record("", url=outcome.pull_request)
         return None
 
     def _titles(self, steps: Sequence[Step]) -> dict[str, str]:
         tx = self._loader.tx
         full = handover.titles_of(tx, sorted({step.row.serial for step in steps})) if steps else {}
-        rows = by_serial(tx, "short_briefs_of_tasks", steps, chars=_BRIEF_CHARS_MAX)
-        briefs = {serial: stored.decode(row.text, object) for serial, row in rows.items()}
+        briefs = {serial: stored.decode(text, object) for serial, text in self._briefs.items()}
         return {
             step.task_id: short_title(full.get(step.row.serial, ""), briefs.get(step.row.serial))
             or step.task_id

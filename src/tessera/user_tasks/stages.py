@@ -180,7 +180,7 @@ class Stages:
             return Position(Stage.IN_REVIEW, since, line or idle)
         if saved and saved.pull_request and (awaited := saved.pull_request.waiting_for):
             stage = Stage.IN_REVIEW if awaited in (Awaited.REVIEW, Awaited.MERGE) else Stage.CHECKING
-            return Position(stage, since, line or f"waiting for {awaited}")
+            return Position(stage, since, line or stored.waiting_text(awaited, saved.pull_request.detail))
         return Position(Stage.CHECKING, since, line or "waiting to land")
 
     def _awaited(self, serial: int, seen: set[int]) -> Iterator[Chain[Step]]:

@@ -12,6 +12,8 @@ import tessera
 from tessera.cli.main import main
 from tessera.service.pages.templates_rendering import path_of
 from tessera.swarm.lifecycle.pull_request_state import Awaited
+from tessera.user_tasks import problems
+from tessera.user_tasks.stored import Publication, Record
 from tests.service.pages.ui_client import Page, UiClient
 from tests.service.running import RunningService
 from tests.support.swarm_store import SampleSwarm, fill
@@ -91,6 +93,74 @@ def test_each_task_has_one_card_in_its_stage(
     assert columns(of_other_kind, queue) == {}
     for query in ("stage=nothing", "page=0"):
         ui.get(f"/admin/swarm?{query}", 400)
+
+
+def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm, ui = SampleSwarm(store, queue), ui_client(service.admin, "/admin")
+    issue, task_id = {"repository": "acme/app", "number": 7, "url": "https://forge.example/7"}, f"{queue}-1"
+    store.enqueue(
+        queue=queue,
+        kind="code",
+        brief={"do": "Fix it", "forge_issue": issue},
+        task_id=task_id,
+        title="Fix it",
+    )
+    swarm.submit(swarm.finish(swarm.start(task_id)), {"landed": None, "branch": "b", "why": "closed"})
+    returned = {"branch": "b", "commit": "abcd", "times": 1, "task": task_id, "causes": ["resumed"]}
+    resumed = store.enqueue(
+        queue=queue, kind="code", brief={"not_landed": returned}, task_id=f"again1:{task_id}"
+    )
+    record = Record("tessera-pr/fix-it", 12, "https://forge.example/pulls/12")
+    saved = Publication(record, Awaited.CI, detail="ci/test has not reported")
+    landing = swarm.finish(swarm.start(resumed), pull_request=saved)
+    store.release(landing, store.task(landing).fencing_token, 3_600)
+    store.enqueue(
+        queue=queue, kind="code", title="Other", brief={"forge_issue": issue | {"url": "javascript:x"}}
+    )
+
+    board, page = ui.get(f"/admin/swarm?queue={queue}"), ui.get(f"{ADD}/{task_id}")
+    for each in (board, page):
+        assert "waiting for CI: ci/test has not reported" in each.text
+        assert [link for link in links(each) if not link.startswith(("/", "#"))] == [issue["url"], record.url]
+    assert "tessera-pr/fix-it" in page.text
+    assert "round 2" not in board.text
+    status = CliRunner().invoke(main, ["status", "--store", str(service.store)]).output
+    assert "#12 waiting for CI: ci/test has not reported · Fix it" in status
+
+
+def test_the_questions_of_the_forge_poller_need_attention(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    SampleSwarm(store, queue)
+    store.define_queue(f"{queue}.forge")
+    task_id = store.enqueue(queue=f"{queue}.forge", kind="poll", brief={})
+    token = store.claim(f"{queue}.forge", "lander").fencing_token
+    store.ask(
+        task_id,
+        token,
+        f"cannot poll\nToken rejected{problems.ENDING}",
+        answer_schema={"$comment": "blocked:remote"},
+    )
+    store.ask(
+        task_id, token, "Cancel 20 tasks?", answer_schema={"$comment": "withdrawal", "enum": ["cancel"]}
+    )
+    paths = [f"/work/questions/{each.question_id}" for each in store.questions(task_id).questions]
+    ui = ui_client(service.key(queues=[queue, f"{queue}.landing", f"{queue}.forge"]), "/admin")
+
+    for page in (ui.get("/admin"), ui.get("/admin/swarm")):
+        assert all(text in page.text for text in ("Token rejected", "Cancel 20 tasks?"))
+        assert {*paths} <= {*links(page)}
+    for command in ("status", "top"):
+        output = CliRunner().invoke(main, [command, "--store", str(service.store)]).output
+        attention = output.partition("Needs attention")[2].partition("\nRunning")[0]
+        assert all(text in attention for text in ("Token rejected", "Cancel 20 tasks?"))
+    outsider = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+    assert "Token rejected" not in outsider.get("/admin/swarm").text
+    assert "cancel" in [button.get("value", "").strip('"') for button in ui.get(paths[1]).named("button")]
+    store.cancel(task_id, "stopped")
+    assert "Token rejected" not in ui.get("/admin/swarm").text
 
 
 def test_a_task_is_added_once_as_the_cli_would_add_it(

@@ -45,6 +45,7 @@ from tessera.swarm.supervisor import processes as supervisor
 from tessera.swarm.supervisor import reported
 from tessera.user_tasks.names import helper_queues, with_landings
 from tessera.user_tasks.problems import idle_since
+from tessera.user_tasks.stored import waiting_text
 
 if TYPE_CHECKING:
     from tessera import models
@@ -402,7 +403,8 @@ def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> It
             f"pull request {link.url}",
             (
                 link.with_advice(
-                    f"#{link.number} waiting for {link.waiting_for}:"
+                    f"#{link.number} {waiting_text(link.waiting_for, link.detail)}"
+                    f"{' ·' if link.detail else ':'}"
                     f" {read_title(store, task.task_ids[0])} ({link.url})"
                 ),
                 _age(task.last.created_at, now_us),

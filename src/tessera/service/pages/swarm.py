@@ -24,8 +24,9 @@ from tessera.service.pages.page_store import with_store
 from tessera.service.pages.templates_rendering import path_of
 from tessera.service.pages.transcripts import RECENT, by_attempt
 from tessera.service.responses import Response
-from tessera.user_tasks import cards, details, steering
+from tessera.user_tasks import cards, details, problems, steering
 from tessera.user_tasks.cards import AskBoard, Board
+from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.user_tasks.stages import Stage
 from tessera.user_tasks.work import work_in
 
@@ -63,8 +64,29 @@ class SwarmPages(Handlers):
             params = AskBoard(PAGE_CARDS_MAX, params.queue, Stage(fields["stage"]), offset)
         board: Board = await self._actions.read(request, _BOARD, params)
         return await self._attention.page(
-            request, "swarm.html", board=board, asked=params, page=int(page), added=fields.get("added")
+            request,
+            "swarm.html",
+            board=board,
+            asked=params,
+            page=int(page),
+            added=fields.get("added"),
+            warnings=await self._forge_questions(request, board),
         )
+
+    async def _forge_questions(self, request: PageRequest, board: Board) -> list[tuple[str, str, bool]]:
+        """Return `(id, text, is_problem)` for each open question of the tasks that poll a forge.
+
+        These tasks have no card. One serves all the queues of a swarm, so the board's filter does not apply.
+        """
+        visible = (await self._attention.summary(request)).health.queues
+        found: list[models.Question] = []
+        for queue in sorted(visible.keys() & {name + POLLING_QUEUE_SUFFIX for name in board.queues}):
+            params = models.ListQuestions(queue=queue, open=True)
+            found += (await self._actions.read(request, "questions", params)).questions
+        return [
+            (each.question_id, text := each.question.removesuffix(problems.ENDING), text != each.question)
+            for each in found
+        ]
 
     async def card(self, request: PageRequest) -> Response:
         """Show the detail page of a task on the board.
