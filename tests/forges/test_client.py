@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import logging
+import os
 import ssl
 import traceback
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -14,10 +16,11 @@ import trustme
 from httpx import Request, Response
 
 from tessera.swarm import config
-from tessera.swarm.forges import connect, logs
+from tessera.swarm.forges import connect, logs, tokens
 from tessera.swarm.forges.cache import ENTRY_BYTES, Page, PageCache
+from tessera.swarm.forges.client import Rejected
 from tessera.swarm.forges.model import Check, Forge, ForgeError, ForgeNotFound, ForgeUnavailable
-from tessera.swarm.forges.rate_limits import WRITE_BURST
+from tessera.swarm.forges.rate_limits import CONTENT_BURST, CONTENT_SECONDS, WRITE_BURST
 from tessera.testing import World
 from tests.forges.serving import Respond, Server
 
@@ -173,6 +176,80 @@ def test_writes_to_github_are_spaced_out_and_never_repeated(
     assert b"end" in sent.content
 
 
+def test_content_has_an_hourly_budget_that_spares_reads(server: Scripted, forge: Forge, world: World) -> None:
+    server.script = lambda request: Response(200, json=[] if request.method == "GET" else comment(1))
+    with pytest.raises(ForgeUnavailable, match="hourly budget") as refusal:  # noqa: PT012
+        for _ in range(2 * CONTENT_BURST):
+            forge.add_comment(1, "text")
+    assert len(server.requests) >= CONTENT_BURST
+    assert 0 < refusal.value.retry_seconds <= CONTENT_SECONDS
+    assert forge.comments(1) == []
+    while world.elapsed_us < 3_600_000_000:
+        try:
+            forge.edit_comment(1, "text")
+        except ForgeUnavailable as error:
+            world.pass_seconds(error.retry_seconds)
+    assert 300 < len(server.requests) < 350
+
+
+@pytest.mark.parametrize(
+    ("status", "body"),
+    [
+        (400, {"message": "Bad Request", "errors": '"2022-11-28" is not a supported version.'}),
+        (410, {"message": "This API version is no longer supported."}),
+    ],
+)
+def test_the_api_version_is_pinned_unless_it_is_rejected(
+    server: Scripted, forge: Forge, status: int, body: dict[str, str]
+) -> None:
+    header = "x-github-api-version"
+    server.script = lambda sent: (
+        Response(status, json=body) if header in sent.headers else Response(200, json=[])
+    )
+    assert forge.comments(1) == forge.comments(1) == []
+    assert [sent.headers.get(header) for sent in server.requests] == ["2022-11-28", None, None]
+
+
+def test_a_refusal_includes_its_details(server: Scripted, forge: Forge) -> None:
+    server.script = lambda _: Response(
+        400, json={"status": "failed", "details": {"message": "It is closed."}}
+    )
+    with pytest.raises(Rejected) as refusal:
+        forge.delete_comment(1)
+    assert refusal.value.reason == "It is closed."
+
+
+def test_threads_share_one_renewal_of_a_rejected_token(
+    server: Scripted, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    runs, valid = tmp_path / "runs", "value-2"
+    command = f'echo "$PWD" >> {runs}; echo value-$(grep -c . {runs}); ! test -e {tmp_path}/broken'
+    server.script = lambda sent: (
+        Response(200, json=[])
+        if sent.headers["authorization"] == f"Bearer {valid}"
+        else Response(401, json={"message": sent.headers["authorization"]})
+    )
+    settings = config.Forge("github", server.settings().url, token_command=command)
+    with closing(connect.open_forge(settings, os.environ)) as forge, ThreadPoolExecutor(8) as pool:
+        assert list(pool.map(forge.comments, range(8))) == [[]] * 8
+        assert runs.read_text() == "/\n/\n"
+
+        valid = "none"
+        with pytest.raises(Rejected, match=r"\[token\]\): the token from `token_command` is invalid"):
+            forge.comments(1)
+        assert len(runs.read_text().split()) == 3
+
+        valid = "value-4"
+        server.requests.clear()
+        monkeypatch.setattr(tokens, "RENEWAL_US", 0)
+        assert (forge.comments(1), len(server.requests)) == ([], 1)
+
+        (tmp_path / "broken").touch()
+        with pytest.raises(ForgeUnavailable, match="must print only the token") as failure:
+            forge.comments(1)
+        assert "value-" not in str(failure.value)
+
+
 @pytest.mark.parametrize(
     ("status", "headers", "kind", "advice"),
     [
@@ -247,9 +324,10 @@ def test_github_reports_the_latest_run_of_each_check(server: Scripted, forge: Fo
         {"id": number, "name": name, "status": "completed" if result else "queued", "conclusion": result}
         for number, (name, result) in enumerate(results, start=1)
     ]
-    server.script = lambda _: Response(200, json={"check_runs": runs[::-1], "statuses": []})
+    lists = {"check_runs": runs[::-1], "statuses": [], "workflow_runs": []}
+    server.script = lambda _: Response(200, json=lists)
     states = [(check.name, check.state) for check in forge.checks("abc")]
-    assert states == [("test", "pending"), ("lint", "passed"), ("build", "failed")]
+    assert states == [("test", "pending"), ("lint", "skipped"), ("build", "failed")]
 
 
 @pytest.mark.parametrize(

@@ -5,11 +5,10 @@ from __future__ import annotations
 import base64
 import hashlib
 import math
-import secrets
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from email.utils import formatdate
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -18,13 +17,15 @@ import httpx
 import msgspec
 
 from tests.forges.github import description
-from tests.forges.github.repository import Refusal, Repository
+from tests.forges.github.access import GuardedRepository
+from tests.forges.github.state import Refusal
+from tests.forges.github.tokens import ACTIONS_LOGIN, Kind, Token
 from tests.forges.serving import Server
 from tests.forges.team import ROLES, Json
 
 API_PATH = "/api/v3"
-HOURLY_LIMIT = 5000
-_PAGED_FIELDS = ("check_runs", "statuses")
+HOURLY_LIMIT, ACTIONS_HOURLY_LIMIT = 5000, 1000
+_PAGED_FIELDS = ("check_runs", "statuses", "workflow_runs", "jobs")
 
 
 class Logged(NamedTuple):
@@ -40,8 +41,10 @@ class GitHub:
     """A server with one repository. `close` raises the first violation of the OpenAPI description."""
 
     def __init__(self, directory: Path, name: str) -> None:
-        self.tokens = {role: f"ghp_{secrets.token_hex(18)}" for role in ROLES}
         self.clock: Callable[[], float] = time.time  # in seconds; replace it to simulate time
+        self._issued: dict[str, Token] = {}
+        self.tokens = {role: self.issue_token("classic", by=role) for role in ROLES}
+        self.api_versions = ["2022-11-28", "2026-03-10"]  # only the first is modelled
         self.page_size_max = 100
         self.hourly_limit = HOURLY_LIMIT
         self.requests: list[Logged] = []
@@ -51,7 +54,18 @@ class GitHub:
         self._blocked: tuple[float, int, bool] = (0, 403, True)
         self._api, self._downloads = Server(self._respond), Server(self._download)
         self.origin = self._api.origin
-        self.repository = Repository(directory, self.origin, name, lambda: self.clock())
+        self.repository = GuardedRepository(directory, self.origin, name, lambda: self.clock())
+
+    def issue_token(self, kind: Kind, permissions: Iterable[str] | None = None, *, by: str = "bot") -> str:
+        """Return a new token with scopes such as `repo`, or permissions such as `issues=write`.
+
+        By default, it has what Tessera needs. `by` is the owner of a personal token.
+        """
+        token = Token.issue(kind, permissions, by, self.clock())
+        self._issued[token.secret] = token
+        if token.is_installation:
+            self.repository.permissions[token.login] = "write"
+        return token.secret
 
     def limit_secondary(self, seconds: float, *, status: int = 403, retry_after: bool = True) -> None:
         """Refuse the requests of `bot` for a while, as if it had exceeded a secondary rate limit."""
@@ -68,25 +82,38 @@ class GitHub:
         scheme, _, secret = request.headers.get("authorization", "").partition(" ")
         if scheme.lower() == "basic":
             secret = base64.b64decode(secret).decode().partition(":")[2]
-        user = next((role for role, token in self.tokens.items() if token == secret), "")
+        token = self._issued.get(secret)
+        token = token if token and self.clock() < token.expires_at else None
+        user = token.login if token else ""
         with self.lock:
             if not request.url.path.startswith(API_PATH):
+                if token:
+                    return self.repository.serve_git_with(request, token)
                 return self.repository.serve_git(request, user)
             path = request.url.raw_path.decode().partition("?")[0].removeprefix(API_PATH)
-            response = self._operate(request, path, user)
+            response = self._operate(request, path, token)
             self.requests.append(Logged(user, request.method, path, response.status_code))
             response.headers.update(self._limit_headers(user))
+            if token and token.kind == "classic":
+                response.headers["x-oauth-scopes"] = ", ".join(sorted(token.permissions))
             return response
 
-    def _operate(self, request: httpx.Request, path: str, user: str) -> httpx.Response:
+    def _operate(self, request: httpx.Request, path: str, token: Token | None) -> httpx.Response:
+        user = token.login if token else ""
         operation, in_path = description.find(request.method, path)
         arguments = operation.arguments(request, in_path)
         if "user-agent" not in request.headers:
             raise description.Violation("GitHub requires a User-Agent header")
+        if (version := request.headers.get("x-github-api-version")) not in (None, *self.api_versions):
+            reason = f'The version in the "X-GitHub-API-Version" header, "{version}", is not supported.'
+            return httpx.Response(400, json={"message": "Bad Request", "errors": reason})
         headers: dict[str, str] = {}
         try:
             self._admit(user, headers)
             self.used[user] += 1
+            if token and (accepted := token.lacks(operation, request.method)) is not None:
+                headers |= accepted
+                raise Refusal(403, token.denial)
             status, fields = self.repository.perform(operation.id, user, arguments)
         except Refusal as refusal:
             status, fields = refusal.status, refusal.fields
@@ -111,11 +138,14 @@ class GitHub:
             if retry_after:
                 headers["retry-after"] = str(math.ceil(until - now))
             raise Refusal(status, "You have exceeded a secondary rate limit.")
-        if self.used[user] >= self.hourly_limit:
+        if self.used[user] >= self._limit(user):
             raise Refusal(403, "API rate limit exceeded for user.")
 
+    def _limit(self, user: str) -> int:
+        return ACTIONS_HOURLY_LIMIT if user == ACTIONS_LOGIN else self.hourly_limit
+
     def _limit_headers(self, user: str) -> dict[str, str]:
-        limit, used = self.hourly_limit, self.used[user]
+        limit, used = self._limit(user), self.used[user]
         values = dict(limit=limit, remaining=max(limit - used, 0), used=used, reset=self._resets_at)
         headers = {f"x-ratelimit-{name}": str(value) for name, value in values.items()}
         return headers | {"x-ratelimit-resource": "core", "date": formatdate(self.clock(), usegmt=True)}

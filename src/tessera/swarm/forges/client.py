@@ -179,8 +179,9 @@ class Client:
         refused for its token or its API version had no effect, so it is repeated. Raise `ForgeError` on
         failure.
         """
-        api, is_write, request = self._url(""), method != "GET", f"{method} {url.path}"
-        self._limits.admit(method)
+        api, request = self._url(""), f"{method} {url.path}"
+        is_write = method != "GET" and not url.path.endswith("/graphql")  # which gets only queries
+        self._limits.admit(method if is_write else "GET")
         may_renew = True
         for redirects in itertools.count():
             is_api = (url.scheme, url.netloc) == (api.scheme, api.netloc)

@@ -10,13 +10,15 @@ import os
 import re
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.config import Forge
+from tessera.swarm.config import FILE, Forge
 from tessera.swarm.forges import tokens
 from tessera.swarm.forges.model import ForgeUnavailable
 from tessera.swarm.git.command import Git, GitError
+from tessera.swarm.git.settings import words_of
 
 NO_LOGIN: Final = re.compile(
     r"(could not read (Username|Password)|Authentication failed|Git credentials) for"
@@ -67,3 +69,14 @@ class Credentials:
             if not (NO_LOGIN.search(str(error)) and token.renew(value)):
                 raise GitError(token.redact(str(error))) from None
             command(replace(git, env={**git.env, _VARIABLE: token.value}))
+
+
+def require_command_outside(forge: Forge, root: Path) -> None:
+    """Raise `InvalidRequest` if `token_command` names a path in the checkout, where agents' work lands."""
+    for word in words_of(forge.token_command or "")[1:]:
+        path = Path("/", os.path.expanduser(os.path.expandvars(word)))
+        if any(Path(os.path.realpath(step)).is_relative_to(root) for step in (path, *path.parents)):
+            raise InvalidRequest(
+                f"{FILE}: `token_command` uses {path}. Agents can change the repository's files, and the"
+                f" command runs outside the sandbox: move the file out of {root}"
+            )

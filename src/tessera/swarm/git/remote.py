@@ -33,13 +33,11 @@ WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 _LFS_HOOK: Final = re.compile(rb'#!/bin/sh\n(command -v git-lfs .*\n)?git lfs pre-push "\$@"\s*')
 _CANNOT_CONNECT: Final = re.compile(r"^(fatal: |git \S+ did not finish)", re.MULTILINE)
-_WORKFLOW_REFUSED: Final = re.compile(
-    r"to create or update workflow .* without `workflows?` (scope|permission)"
+_WORKFLOW_ADVICE: Final = (
+    "To push changes to .github/workflows, a classic token needs the scope `workflow` (for gh's login, run"
+    " `gh auth refresh --scopes workflow`). A fine-grained token or an App needs the permission"
+    ' "Workflows: Read and write". The token of GitHub Actions cannot push them'
 )
-_WORKFLOW_ADVICE: Final = {
-    "scope": "add the scope `workflow` to the token (for gh's login: gh auth refresh --scopes workflow)",
-    "permission": "give the token write access to Workflows. The token of GitHub Actions cannot have it",
-}
 
 
 class PushRejected(GitError):
@@ -260,9 +258,8 @@ def _pushing() -> Iterator[None]:
     except GitError as error:
         if _CANNOT_CONNECT.search(str(error)):
             raise
-        if refused := _WORKFLOW_REFUSED.search(str(error)):
-            advice = _WORKFLOW_ADVICE[refused[1]]
-            raise PushRejected(f"{error}\nTo push changes to .github/workflows, {advice}") from None
+        if "to create or update workflow" in str(error):
+            raise PushRejected(f"{error}\n{_WORKFLOW_ADVICE}") from None
         raise PushRejected(error) from None
 
 

@@ -16,6 +16,7 @@ from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import DISK_FULL, GitError
+from tessera.swarm.git.credentials import require_command_outside
 from tessera.swarm.git.remote import Remote
 from tessera.swarm.git.worktrees import Worktrees
 
@@ -45,6 +46,8 @@ class Repository:
         self.checkout = checkout = Checkout(directory)
         self.root = checkout.root
         self._forge = forge or forge_of(self.root)
+        if self._forge is not None:
+            require_command_outside(self._forge, self.root)
         sign = self.landing.sign
         self.signs = checkout.git.is_enabled("commit.gpgSign") if sign is None else sign
         try:

@@ -6,7 +6,6 @@ import os
 import re
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
@@ -17,8 +16,7 @@ from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.git import remote
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
-from tessera.swarm.git.credentials import NO_LOGIN
-from tessera.swarm.git.settings import words_of
+from tessera.swarm.git.credentials import NO_LOGIN, require_command_outside
 from tessera.swarm.runners import missing_access
 from tessera.swarm.runners.programs import program
 
@@ -68,7 +66,7 @@ def require_forge(
         return
     from tessera.swarm.forges import access, connect
 
-    _require_outside(forge.token_command or "", checkout.root)
+    require_command_outside(forge, checkout.root)
     landing, problems, uses_token = swarm.landing, [], False
     if landing.push:
         landing = replace(landing, into=landing.into or checkout.current_branch())
@@ -114,14 +112,3 @@ def _is_shell_command(name: str) -> bool:
     """Return True if a name is a program, or a builtin or keyword of the shell."""
     argv = ["/bin/sh", "-c", 'command -v "$0"', name]
     return subprocess.run(argv, capture_output=True, check=False).returncode == 0  # noqa: S603
-
-
-def _require_outside(token_command: str, root: Path) -> None:
-    """Raise `InvalidRequest` if the command names a path in the checkout, where agents' work lands."""
-    for word in words_of(token_command)[1:]:
-        path = Path("/", os.path.expanduser(os.path.expandvars(word)))
-        if any(Path(os.path.realpath(step)).is_relative_to(root) for step in (path, *path.parents)):
-            raise InvalidRequest(
-                f"{FILE}: `token_command` uses {path}. Agents can change the repository's files, and the"
-                f" command runs outside the sandbox: move the file out of {root}"
-            )
