@@ -5,6 +5,7 @@ SOAK.agents := tests/system/agents/% tests/wake/%
 SOAK.api := tests/service/openapi/%
 SOAK.crash := tests/system/crash/test_crash.py
 SOAK.forges := tests/system/forges/%
+SOAK.histories := tests/swarm/test_forge_histories.py
 SOAK.kills := tests/swarm/test_kills.py
 SOAK.landing := tests/swarm/test_merge_queue.py tests/swarm/test_pull_requests.py
 SOAK.machines := tests/swarm/test_machines.py
@@ -16,7 +17,7 @@ SOAK.replay := tests/system/durable/differential/%
 SOAK.sizes := tests/system/sizes/% tests/system/durable/test_%
 SOAK.swarm := tests/swarm/%
 SOAK.year := tests/upkeep/test_year.py
-SOAK_PARTS := agents api crash forges kills landing machines model powercut production races replay sizes swarm year
+SOAK_PARTS := agents api crash forges histories kills landing machines model powercut production races replay sizes swarm year
 # The files that have a long form: by their own code, through Hypothesis, or through their directory's helpers.
 HAS_LONG_FORM = $(sort $(shell grep -rlE --include 'test_*.py' 'TESSERA_LONG|long_runs|@given' tests) \
 	$(foreach suite,cases durable model race sizes,$(wildcard tests/system/$(suite)/test_*.py)))
@@ -32,14 +33,14 @@ soak: test-tools  ## the long tests outside the parts that `make soak-PART` runs
 		--numprocesses $(PROCESSES) --dist loadfile
 
 # These parts are mostly the seeds of a few tests, so the processes share files.
-$(addprefix soak-,api crash forges kills landing machines powercut replay): soak-%: test-tools
+$(addprefix soak-,api crash forges histories kills landing machines powercut replay): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist load
 
 $(addprefix soak-,agents model production races sizes): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-swarm: test-tools
-	$(LONG_PYTEST) $(filter-out $(call files_of,kills landing machines),$(call files_of,swarm)) --numprocesses $(PROCESSES) --dist loadfile
+	$(LONG_PYTEST) $(filter-out $(call files_of,histories kills landing machines),$(call files_of,swarm)) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-year: .venv/dev
 	$(LONG_PYTEST) $(SOAK.year) --capture=no

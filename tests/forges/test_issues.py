@@ -12,7 +12,7 @@ import pytest
 import tessera
 from tessera.core.errors import Forbidden
 from tessera.core.runtime import real_runtime
-from tessera.swarm import config, poller
+from tessera.swarm import blockers, config, poller
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.forges.model import Comment, ForgeUnavailable, Issue
@@ -150,7 +150,7 @@ def test_issues_become_tasks_with_dependencies_and_trusted_text(team, store, sta
     team.close(unlabelled)
     issues.poll(source.HOLD_POLLS * 31)
     issues.settle()
-    assert "Changed later" not in issues.task(first).brief["do"]
+    assert "Changed later" in issues.task(first).brief["do"]
     assert issues.task(foreign).brief["do"] == "Fix the crash\nOn empty files."
     assert issues.task(held).state == "ready"
     assert "EVIL" not in str(store.tasks(QUEUE))
@@ -199,10 +199,10 @@ def test_withdrawing_an_issue_cancels_its_task_and_returning_it_starts_a_new_one
     issues.submit(store.claim(QUEUE, "agent"), ok=False, error="it broke")
     team.unlabel(failing, LABEL)
     issues.settle()
-    assert closing_summary(store)[-1] == "tasks: 1 failed, 2 cancelled"
+    assert closing_summary(store)[-1] == "tasks: 3 cancelled"
 
 
-def test_a_failure_is_not_quoted_and_closing_its_issue_starts_the_dependent(issues, store):
+def test_closing_the_issue_of_a_failure_starts_the_dependent(issues, store):
     team = issues.team
     first = team.open_issue("One", label=LABEL)
     second = team.open_issue("Two", f"Depends on #{first}", label=LABEL)
@@ -410,7 +410,7 @@ def test_a_drain_learns_of_errors_and_of_a_poller_with_other_queues(github_team,
 
         with poller.running(forge, store, spec, print, real_runtime()):
             polled(lambda progress: progress.failures >= poller.FAILURES_MAX)
-            poll.side_effect = lambda: True
+            poll.side_effect = lambda _: True
             polled(lambda progress: progress.is_current(store.counts()))
 
 
@@ -456,3 +456,59 @@ def test_a_comment_on_a_pull_request_is_not_repeated_from_another_machines_accou
         for forge in (issues.forge, other):
             texts.comment_once(forge, number, texts.CANCELLED, "a", "The task was cancelled.")
     assert len(team.comments(number)) == 1
+
+
+def test_an_edit_reaches_a_task_until_it_starts_and_is_then_reported(issues, store):
+    team = issues.team
+    first = team.open_issue("One", label=LABEL)
+    second = team.open_issue("Two", f"Depends on #{first}", label=LABEL)
+    issues.settle()
+    store.claim(QUEUE, "agent")
+    team.comment(first, "A remark is no edit.")
+    team.edit_issue(second, title="Three", body=f"Depends on #{first}\nNew text")
+    issues.settle()
+    assert issues.task(second).brief["do"] == f"Three\n\nDepends on #{first}\nNew text"
+    assert store.handover(issues.id(second)).title == "Three"
+    assert "edited" not in issues.status(first) + issues.status(second)
+    team.edit_issue(first, body="Too late")
+    team.edit_issue(second, body=f"Depends on #{first}, #{team.open_issue('Another')}")
+    issues.settle()
+    assert all("keeps the earlier text" in issues.status(number) for number in (first, second))
+
+
+def test_the_poller_asks_before_it_cancels_many_tasks_and_reports_a_rejected_token(github_team, tmp_path):
+    team, settings = github_team, github_team.settings(issues=config.Issues(LABEL), poll_seconds=0.02)
+    numbers = [team.open_issue(f"Issue {n}", label=LABEL) for n in range(source.CANCELLATIONS_MAX + 1)]
+    runtime = dataclasses.replace(real_runtime(), sleep=lambda _: None)
+    with (
+        tessera.open(tmp_path / "store.db") as store,
+        closing(open_forge(settings, team.env, runtime)) as forge,
+    ):
+
+        def asked(text):
+            """Wait until the only open question contains `text`, or until there is none."""
+
+            def found():
+                questions = store.questions(open=True).questions
+                return [each for each in questions if text in each.question] if text else not questions
+
+            return until(found, text or "the question to be withdrawn")
+
+        for queue in (QUEUE, "tasks.landing"):
+            store.define_queue(queue)
+        with poller.running(forge, store, WorkerSpec("a", "/", (QUEUE,), forge=settings), print, runtime):
+            until(lambda: store.backlog(QUEUE).ready == len(numbers), "the tasks")
+            team.rename_label(LABEL, "ai/agents")
+            asked("no longer exists")
+            until(lambda: "Paused" in team.comments(numbers[-1])[0]["body"], "the status")
+            team.rename_label("ai/agents", LABEL)
+            asked("")
+            with team.server.revoked(team.tokens["bot"]):
+                assert blockers.kind_of(*asked("invalid or has expired")) is blockers.Kind.REMOTE
+                for number in numbers:
+                    team.close(number)
+            (question,) = asked("Many issues")
+            assert [task.state for task in store.tasks(QUEUE).tasks] == ["ready"] * len(numbers)
+            store.answer(question.question_id, "cancel")
+            until(lambda: store.counts().queues[QUEUE].cancelled == len(numbers), "the cancellations")
+            asked("")

@@ -13,7 +13,7 @@ import msgspec
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.timestamps import instant_us
-from tessera.swarm import config
+from tessera.swarm import config, poller
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.lander import create_worker
 from tessera.swarm.lifecycle import resolution
@@ -34,6 +34,7 @@ class ForgeSwarm(Swarm):
     Attributes:
         landing: The settings of the `[landing]` section.
         rules: The settings of the `[forge.pull_requests]` section.
+        label: The label of the issues that become tasks, or None.
         url: The address at which the swarm reaches the forge's API.
         lander_store: The store with the key of the lander and the watcher.
         messages: Everything that the swarm has printed.
@@ -44,6 +45,7 @@ class ForgeSwarm(Swarm):
         self.team, self.url = team, team.url
         self.landing: dict[str, Any] = {"push": "origin", "strategy": "squash", "into": "main"}
         self.rules: dict[str, Any] = {}
+        self.label: str | None = None
         self.lander_store = project.store
         self.messages = self._messages
         project.env |= team.env
@@ -52,6 +54,7 @@ class ForgeSwarm(Swarm):
         project.git("remote", "add", "origin", team.git_url())
         project.git("push", "--quiet", "--force", "--set-upstream", "origin", "main")
         self._store.define_queue(QUEUES[1], backoff_base_seconds=0)
+        self._store.define_queue(poller.queue_for(QUEUES))
 
     @contextmanager
     def watcher(self, runtime: Runtime | None = None, **settings: Any) -> Iterator[Watcher]:
@@ -63,10 +66,36 @@ class ForgeSwarm(Swarm):
         with closing(open_forge(forge_settings, self.team.env)) as forge:
             yield Watcher(forge, self.lander_store, spec, self.messages.append, runtime or real_runtime())
 
+    def poll(self) -> None:
+        """Poll the forge as a process that has just started, and so remembers nothing."""
+        spec, env = self._spec(None, self.landing), self._project.env
+        assert spec.forge is not None
+        with (
+            mock.patch.dict(os.environ, env, clear=True),
+            closing(open_forge(spec.forge, self.team.env)) as forge,
+        ):
+            poller.Mirror(forge, self.lander_store, spec, self.messages.append, real_runtime()).poll(
+                lambda _: False
+            )
+
+    def issue(self, title: str, *scripts: str) -> tuple[int, str]:
+        """Open a labelled issue whose task runs `scripts`. Return its number and the id of that task."""
+        self.label = "agents"
+        number = self.team.open_issue(title, label=self.label)
+        task_id = f"{self.team.repository.partition('/')[2]}-issue-{number}"
+        self.scripts(task_id, *scripts)
+        until(lambda: self.poll() or self._store.find_tasks(id_prefix=task_id).tasks, "the issue's task")
+        return number, task_id
+
+    def posts(self, number: int) -> list[str]:
+        """Return the swarm's comments on an issue or a pull request."""
+        return [
+            each["body"] for each in self.team.comments(number) if each["body"].startswith("<!-- tessera")
+        ]
+
     def step(self, *, agents: bool = True) -> None:
         """Poll once, and then give each task and landing that is due one lease."""
-        with mock.patch.dict(os.environ, self._project.env, clear=True), self.watcher() as watcher:
-            watcher.poll()
+        self.poll()
         self._reporter.released.clear()
         if self._make_due(QUEUES[1]):
             self._land(self.landing)
@@ -106,7 +135,8 @@ class ForgeSwarm(Swarm):
 
     def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
         rules = config.PullRequests(**self.rules)
-        forge = self.team.settings(url=self.url, poll_seconds=0.001, pull_requests=rules)
+        issues = config.Issues(self.label) if self.label else None
+        forge = self.team.settings(url=self.url, poll_seconds=0.001, pull_requests=rules, issues=issues)
         return msgspec.structs.replace(super()._spec(agents, landing), forge=forge, is_supervised=True)
 
     def _land(self, landing: dict[str, Any]) -> None:

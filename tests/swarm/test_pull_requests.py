@@ -105,9 +105,10 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     number, branch = pull["number"], pull["head"]["ref"]
     assert f"Closes #{issue}" in pull["body"]
     assert f"Added a. Fixes issue #{other}, says @\N{WORD JOINER}maintainer." in pull["body"]
-    assert f"#{number} waiting for CI: Do a ({pull['html_url']})" in cli.run("status")
+    unfinished = f"the job `{team.ci_name}` has not finished"
+    assert f"#{number} waiting for CI: {unfinished} · Do a ({pull['html_url']})" in cli.run("status")
     by_queue = {QUEUE: reported.of_queue(store, QUEUE)}
-    assert f"Do a: pull request {pull['html_url']}: waiting for CI" in summary.lines(
+    assert f"Do a: pull request {pull['html_url']}: waiting for CI: {unfinished}" in summary.lines(
         store, by_queue, mock.Mock()
     )
     assert f"landing waits  pull request {pull['html_url']}: waiting for CI" in cli.run("logs", "a")
@@ -152,7 +153,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     swarm.reach("a", "review")
     team.push("main", {"later": "text"})
     team.review(number, "approved", "Well done.")
-    lossy.drop_next("(PUT|POST) .*/merge$")
+    lossy.drop_next("(PUT|POST) .*/merge(-async)?$")
     pull = swarm.reach("a", "landed", rounds=3)
     files, outcome = team.files(), swarm.outcome("a")
     assert (files["a"], {"by-person", "meanwhile", "later", "unpushed"} - set(files)) == ("3\n", {"unpushed"})
@@ -217,9 +218,9 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     team.finish_ci(pull["head"]["sha"], passed=False, log="timeout")
     lossy.drop_next("POST .*/comments$")
     swarm.reach("a", "an answer", rounds=2)
-    (comment,), (question,) = team.comments(number), store.questions(open=True).questions
+    (comment, _), (question,) = team.comments(number), store.questions(open=True).questions
     assert "the agent has changed nothing" in question.question
-    assert "> The test is flaky." in comment["body"]
+    assert "The test is flaky." in comment["body"]
     assert team.tokens["bot"] not in comment["body"]
 
     store.cancel("land:again1:a", "Not now.")
@@ -236,9 +237,10 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     swarm.reach("a", "failed", rounds=3)
     assert "timeout" in swarm.prompts("a")[2]
     assert swarm.outcome("a")["why"] == f"a person has closed {pull['html_url']} without merging it"
+    assert f"To continue, reopen {pull['html_url']}" in cli.run("retry", "a", code=1)
     assert (len(team.pulls()), len(team.comments(number)), team.files(pull["head"]["ref"])["a"]) == (
         1,
-        2,
+        3,
         "1\n",
     )
 
@@ -260,9 +262,9 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
         for _ in range(polls):
             watcher.poll()
             clock.now_us.return_value += 30 * SECOND_US
-        assert len(lossy.requests) <= polls + 4 * size * (1 + polls // 30)
+        assert len(lossy.requests) <= polls + (3 + 5 * size) * (1 + polls // 30)
         if isinstance(team, GitHubTeam):  # each resource counts once, and is then answered from its ETag
-            assert team.server.used["bot"] - used <= 1 + 4 * size
+            assert team.server.used["bot"] - used <= 4 + 5 * size
         team.push("main", {"unrelated": "text"})
         watcher.poll()
         assert store.tasks(QUEUES[1]).tasks == before
@@ -364,7 +366,9 @@ def test_an_unanswered_comment_stops_the_merge_until_a_person_approves(
     pull = swarm.reach("a", "CI")
     accept(swarm, pull)
     swarm.team.comment(pull["number"], "Wait until the release is out.")
-    swarm.reach("a", "an answer", rounds=2)
+    swarm.reach("a", "review", rounds=2)
+    swarm.step()
+    assert (swarm.status("a"), project.store.questions().questions) == ("review", [])
     swarm.team.review(pull["number"], "approved")
     swarm.reach("a", "landed", rounds=2)
     assert project.store.questions(open=True).questions == []
@@ -509,7 +513,7 @@ def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm, step: str) -> N
         assert swarm.team.git("rev-parse", f"{head(swarm, pull)}^") == pull["head"]["sha"]
         accept(swarm, pull)
         swarm.reach("a", "landed", rounds=2)
-    assert (len(swarm.team.pulls()), len(swarm.team.comments(pull["number"]))) == (1, 1)
+    assert (len(swarm.team.pulls()), len(swarm.team.comments(pull["number"]))) == (1, 2)
     assert ("left_out" in swarm.outcome("a"), remote_refs(swarm)) == (False, [])
 
 
@@ -602,9 +606,10 @@ def test_a_reviewer_that_was_added_later_sends_work_back_to_the_same_pull_reques
 
 
 def test_missing_ci_is_reported_early(
-    swarm: ForgeSwarm, cli: InProcess, monkeypatch: pytest.MonkeyPatch
+    project: Project, make_team: Callable[..., Team], cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tessera.swarm.pull_requests.target.CI_START_US", 0)
+    monkeypatch.setattr("tessera.swarm.pull_requests.reconcile.CI_START_US", 0)
+    swarm = ForgeSwarm(project, make_team("github", protected=False))
     swarm.rules = {"merge": True}
     swarm.task("a", "git rm -rq .github")
     swarm.reach("a", "CI to start")

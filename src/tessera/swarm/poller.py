@@ -24,11 +24,17 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.queue.models import Counts, Lease
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Kind
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
-from tessera.swarm.issues.source import IssueSource
+from tessera.swarm.issues.conversation import Conversation
+from tessera.swarm.issues.source import CANCEL, IssueSource
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.processes import known_secrets
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.transcript import recording
+from tessera.user_tasks import problems
 from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.worker import Context, Stopped, Worker
 
@@ -36,6 +42,8 @@ KIND: Final = "poll"
 SOON_SECONDS: Final = 5.0  # between polls that have steps left, and between offers to take over
 FAILURES_MAX: Final = 5  # in a row, after which `--drain` gives up
 TICK_SECONDS: Final = 1.0
+WITHDRAWAL_SCHEMA: Final = {"$comment": "withdrawal", "enum": [CANCEL]}
+_WITHDRAWN: Final = "Tessera (no longer needed)"  # the author of an answer that decides nothing
 
 
 class Progress(Struct, frozen=True):
@@ -97,7 +105,8 @@ def running(
 
     @worker.handles()
     def poll(_: Lease, context: Context) -> dict[str, Any]:
-        with suppress(Stopped):  # a released task would look like work that nobody takes
+        # A released task would look like work that nobody takes.
+        with suppress(Stopped), recording.attempt(context, known_secrets.of_worker(spec)):
             _Poller(forge, spec, context, say, runtime).run()
         return {}
 
@@ -119,6 +128,53 @@ def running(
             thread.join(TICK_SECONDS)
 
 
+class Mirror:
+    """Keeps the store and the forge in agreement: pull requests, then issues, then questions."""
+
+    def __init__(
+        self, forge: Forge, store: Tessera, spec: WorkerSpec, say: Callable[[str], object], runtime: Runtime
+    ) -> None:
+        assert spec.forge is not None
+        self._watcher = Watcher(forge, store, spec, say, runtime) if spec.forge.pull_requests else None
+        self._issues = IssueSource(forge, store, spec, say, runtime) if spec.forge.issues else None
+        self._conversation = Conversation(forge, store, spec, say)
+
+    def poll(self, confirm: Callable[[str], bool]) -> bool:
+        """Poll once. Return False if steps remain for the next poll. `confirm` is as for `IssueSource`."""
+        threads = {each.number: each.updated_at for each in self._watcher.poll()} if self._watcher else {}
+        is_settled = self._issues is None or self._issues.poll(confirm)
+        if self._issues is not None:
+            threads |= {number: each.updated_at for number, each in self._issues.listed.items()}
+        self._conversation.poll(threads)
+        return is_settled
+
+
+class _Question:
+    """A question of the polling task, which stays open for as long as its cause lasts."""
+
+    def __init__(self, context: Context, schema: dict[str, Any], say: Callable[[str], object]) -> None:
+        self._context, self._schema, self._say = context, schema, say
+        earlier = (each for each in context.handover.questions if each.answer_schema == schema)
+        self._asked = next((each for each in earlier if not each.answered_at), None)
+
+    @property
+    def is_open(self) -> bool:
+        return self._asked is not None
+
+    def ask(self, text: str) -> Any:
+        """Return a person's answer to `text`, or None. Any other text withdraws the question, as does ""."""
+        if self._asked and self._asked.question == text:
+            return answered.answer if (answered := self._context.answer_to(self._asked)) else None
+        if asked := self._asked:
+            self._asked = None
+            with suppress(TesseraError):  # it has an answer already, or this key may not answer
+                self._context.store.answer(asked.question_id, CANCEL, worker=_WITHDRAWN)
+        if text:
+            self._asked = self._context.ask(text, answer_schema=self._schema)
+            self._say(f"{blockers.NEEDS_ANSWER}: {text}")
+        return None
+
+
 class _Poller:
     """Polls the forge's issues and pull requests in a loop, until its lease is lost or it is stopped."""
 
@@ -132,9 +188,9 @@ class _Poller:
         self._context = context
         self._say = say
         self._runtime = runtime
-        arguments = (forge, context.store, spec, say, runtime)
-        self._watcher = Watcher(*arguments) if spec.forge.pull_requests else None
-        self._issues = IssueSource(*arguments) if spec.forge.issues else None
+        self._mirror = Mirror(forge, context.store, spec, say, runtime)
+        self._withdrawal = _Question(context, WITHDRAWAL_SCHEMA, say)
+        self._problem = _Question(context, {"$comment": blockers.tag(Kind.REMOTE)}, lambda _: None)
         self._failures = 0
 
     def run(self) -> None:
@@ -150,15 +206,16 @@ class _Poller:
         context, counts = self._context, self._context.store.counts()
         ended = ended_in(counts, self._queues)
         try:
-            if self._watcher is not None:
-                self._watcher.poll()
-            is_settled = self._issues is None or self._issues.poll()
+            is_settled = self._mirror.poll(lambda text: self._withdrawal.ask(text) == CANCEL)
         except (Unavailable, RateLimited):
             raise
         except (ForgeError, TesseraError) as error:
             self._failures += 1
             if self._failures == 1:
                 self._say(f"warning: cannot poll {self._name}, and will keep trying: {error}")
+            is_lasting = self._failures >= FAILURES_MAX or not isinstance(error, ForgeUnavailable)
+            if is_lasting and not self._problem.is_open:
+                self._problem.ask(f"cannot poll {self._name}\n{error}{problems.ENDING}")
             context.progress(f"failing: {error}"[:200])
             context.checkpoint(
                 msgspec.to_builtins(Progress(counts.as_of, None, self._queues, self._failures))
@@ -169,6 +226,7 @@ class _Poller:
         if self._failures:
             self._say(f"polling {self._name} works again")
         self._failures = 0
+        self._problem.ask("")
         context.progress(f"polling every {self._seconds:g} s")
         progress = Progress(counts.as_of, ended if is_settled else None, self._queues)
         context.checkpoint(msgspec.to_builtins(progress))

@@ -83,9 +83,8 @@ class Round:
     def start_next(self, cause: Cause, why: str, work: dict[str, Any]) -> Round:
         """Start a round that continues from `work`, end this one, and return the new one."""
         store, task, times = self.store, self.task, self.returned.get("times", 0)
-        if self.last.state != "done" and (
-            self.returned.get("pull_request") or self.checkpoint(self.last).get("pull_request")
-        ):
+        has_pull_request = self.returned.get("pull_request") or self.checkpoint(self.last).get("pull_request")
+        if has_pull_request and self.last.state != "done" and cause is not Cause.RESUMED:
             raise InvalidState(
                 f"{self.original_id} has a pull request: comment on it, or push to its branch. To start"
                 " over, close the pull request first"

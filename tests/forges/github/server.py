@@ -8,7 +8,8 @@ import math
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from email.utils import formatdate
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -66,6 +67,13 @@ class GitHub:
         if token.is_installation:
             self.repository.permissions[token.login] = "write"
         return token.secret
+
+    @contextmanager
+    def revoked(self, secret: str) -> Iterator[None]:
+        """Reject a token inside the block."""
+        token = self._issued.pop(secret)
+        yield
+        self._issued[secret] = token
 
     def limit_secondary(self, seconds: float, *, status: int = 403, retry_after: bool = True) -> None:
         """Refuse the requests of `bot` for a while, as if it had exceeded a secondary rate limit."""

@@ -32,7 +32,7 @@ class Faults:
         scenario.proxy.drop_randomly(seed, reads=0.01, writes=0.1)
         for write in (
             "POST .*/pulls$",
-            "(PUT|POST) .*/merge$",
+            "(PUT|POST) .*/merge(-async)?$",
             "POST .*/comments$",
             "POST .*/git-receive-pack$",
         ):
@@ -42,7 +42,7 @@ class Faults:
 
     def _after_request(self, request: str) -> None:
         if not request.startswith("GET"):
-            self._count(request[request.rindex("/") :])
+            self._count(request[request.rindex("/") :].removesuffix("-async"))
 
     def _count(self, event: str) -> None:
         with self._lock:

@@ -16,9 +16,8 @@ from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
 from tessera.swarm import config, lander
 from tessera.swarm.forges.connect import open_forge
-from tessera.swarm.issues.source import IssueSource
 from tessera.swarm.landing import turns
-from tessera.swarm.pull_requests.watcher import Watcher
+from tessera.swarm.poller import Mirror
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker import Worker
@@ -68,7 +67,7 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
         agent_worker(agents_spec, store, {}, messages.append, Reporter(), breaker=None) as author,
     ):
         merger = lander.create_worker(spec, store, messages.append, once=True, forge=forge)
-        pollers = [kind(forge, store, spec, messages.append, clock) for kind in (Watcher, IssueSource)]
+        mirror = Mirror(forge, store, spec, messages.append, clock)
 
         def run_due(worker: Worker, queue: str) -> None:
             for task in store.tasks(queue, "ready").tasks:
@@ -78,8 +77,7 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
         def run_for(seconds: float) -> None:
             for _ in range(round(seconds / settings.poll_seconds)):
                 skip(settings.poll_seconds)
-                for poller in pollers:
-                    poller.poll()
+                mirror.poll(lambda _: False)
                 run_due(author, QUEUE)
                 run_due(merger, LANDINGS)
 

@@ -72,13 +72,15 @@ def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool
         raise click.UsageError("only dead and cancelled tasks can be requeued")
 
     def requeue(task_ids: Sequence[str], change_id: str | None) -> Any:
+        replaced = landing_hints.replaced(store, task_ids)
         result = store.requeue_tasks(
-            task_ids,
+            [task_id for task_id in task_ids if task_id not in replaced],
             change_id=change_id,
             downstream=downstream,
             from_scratch=from_scratch,
             progress=partial(_report_progress, len(task_ids)),
         )
+        result.passed_over.update(replaced)
         if result.requeued and store.questions(open=True, limit=1).questions:
             from tessera.swarm.dependencies import blocked
 

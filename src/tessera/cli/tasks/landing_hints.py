@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from tessera.core.errors import TesseraError
@@ -10,11 +12,27 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 
+def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
+    """Return why tasks must not be retried, by id, if their issues have newer tasks."""
+    from tessera.user_tasks.names import POLLING_QUEUE_SUFFIX
+
+    found = {}
+    with suppress(TesseraError):  # the command reports its own result
+        if any(queue.name.endswith(POLLING_QUEUE_SUFFIX) for queue in store.queues()):
+            from tessera.swarm.lifecycle.origin import replacement_of
+
+            for task_id in task_ids:
+                if newer := replacement_of(store, task_id):
+                    found[task_id] = f"its issue has a newer task, {newer}: follow or retry that one"
+    return found
+
+
 def next_step(store: Tessera, task_id: str, action: str) -> str | None:
     """Return advice for a done task that `action`, "cancel" or "requeue", has skipped.
 
     Return None if the task is not a coding agent's, or cannot be read.
     """
+    from tessera.swarm.lifecycle.pull_request_state import link_of
     from tessera.swarm.lifecycle.resolution import State, resolve
     from tessera.user_tasks.names import LANDING_KIND
     from tessera.user_tasks.steering import is_coding_task
@@ -35,6 +53,8 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
     if work.state is not State.FAILED:
         cancel = f'tessera cancel {work.deciding.task_id} "not needed"'
         return f"The work of {task_id} has not landed yet. To withdraw it: {cancel}"
+    if work.retry_id is None and (link := link_of(store, work.deciding)):
+        return f"The pull request of {task_id} is closed. To continue, reopen {link.url}. {redo}"
     if work.retry_id is None:
         return f"The work of {task_id} was rejected, and will not land. {redo}"
     if action == "cancel":

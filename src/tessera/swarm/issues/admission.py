@@ -52,7 +52,7 @@ class Admission:
 
     def _decide(self, issue: Issue, depth: int) -> Decision | None:
         comments = self.forge.comments(issue.number)
-        described = text.of(issue, comments, self.forge.is_trusted)
+        described = text.read(self.forge, issue, comments)
         if described is None:
             return Decision(Report(_UNTRUSTED))
         local, foreign = self._open_dependencies(issue.number, described.depends_on)

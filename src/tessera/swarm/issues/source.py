@@ -15,25 +15,28 @@ from typing import Final
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.safe_text import shortened
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.queue.models import TaskView
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.dependencies.task_status import UNFINISHED, UserTask
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
-from tessera.swarm.issues import status_comment
+from tessera.swarm.issues import edits, status_comment
 from tessera.swarm.issues.admission import Admission, read
 from tessera.swarm.issues.status_comment import Report
 from tessera.swarm.issues.tasks import IssueTasks, id_of, latest_id
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.origin import origin_in
+from tessera.swarm.lifecycle.origin import is_wanted, origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.lifecycle.resolution import State
 from tessera.swarm.spec import WorkerSpec
 
+CANCEL: Final = "cancel"
 READY_MAX: Final = 50  # further issues wait, so that a large backlog does not use up the rate limit
 ADMISSIONS_MAX: Final = 20  # per poll
+CANCELLATIONS_MAX: Final = 3  # per poll; more need a person's confirmation
 HOLD_POLLS: Final = 10  # for an unchanged issue that cannot be admitted or has caused an error
 
 
@@ -48,6 +51,8 @@ class _Memory:
     held: object = None  # while this equals `_version_of`, the issue is left alone
     held_until_us: int = 0
     may_have_landed: bool = False
+    compared: Issue | None = None  # with its task's text
+    is_edit_ignored: bool = False
     warning: str = ""
 
 
@@ -71,26 +76,43 @@ class IssueSource:
         self._tasks = IssueTasks(
             store, spec.forge.issues.queue or spec.queues[0], forge.repository, spec.name
         )
-        self._listed: dict[int, Issue] = {}
+        self.listed: dict[int, Issue] = {}
         self._active: dict[int, UserTask] = {}
         self._memory: defaultdict[int, _Memory] = defaultdict(_Memory)
         self._is_settled = False
 
-    def poll(self) -> bool:
-        """Sync issues and tasks once. Return True if done, or False if work remains for the next poll."""
-        self._listed = {
-            each.number: each for each in self._forge.open_issues(self._label) if self._is_wanted(each)
-        }
+    def poll(self, confirm: Callable[[str], bool] = lambda _: False) -> bool:
+        """Sync issues and tasks once. Return True if done, or False if work remains for the next poll.
+
+        `confirm` is called with a question before many tasks are cancelled, and otherwise with "". Until it
+        returns True, those tasks are kept.
+        """
+        found = self._forge.open_issues(self._label)
+        self.listed = {each.number: each for each in found if is_wanted(each, self._label)}
         latest = self._tasks.latest()
         self._active = {number: task for number, task in latest.items() if not self._tasks.has_ended(task)}
         self._is_settled = True
+        leaving: dict[int, Issue | None] = {}
         for number in sorted({*self._active, *self._memory}):
-            if not self._is_held(number):
-                with self._isolating(number):
-                    if number not in self._listed:
-                        self._withdraw(number, self._active.get(number))
-                    elif number in self._active:
-                        self._update(number, self._active[number])
+            if self._is_held(number):
+                continue
+            with self._isolating(number):
+                task = self._active.get(number)
+                if task and (number in self.listed or self._tasks.is_overruled(task)):
+                    self._update(number, task)
+                elif number not in self.listed and self._is_leaving(
+                    number, issue := read(self._forge, number)
+                ):
+                    leaving[number] = issue
+        question = self._doubt(leaving)
+        may_withdraw = confirm(question) or not question
+        for number, issue in leaving.items():
+            with self._isolating(number):
+                if may_withdraw:
+                    self._withdraw(number, issue, self._active.get(number))
+                elif issue and number in self._active:
+                    self._report(number, Report(status_comment.PAUSED, id_of(self._active[number])))
+                    self._memory[number].described = None
         self._admit({number: id_of(task) for number, task in latest.items()})
         return self._is_settled
 
@@ -98,13 +120,13 @@ class IssueSource:
         room = READY_MAX - sum(
             task.last.state == "ready" and not task.last.attempts for task in self._active.values()
         )
-        new = [number for number in self._listed if number not in self._active and not self._is_held(number)]
+        new = [number for number in self.listed if number not in self._active and not self._is_held(number)]
         if room <= 0 or not new:
             return
-        active = {number: task_ids[number] for number in self._active if number in self._listed}
+        active = {number: task_ids[number] for number in self._active if number in self.listed}
         cleared = set(filter(self._is_cleared, new))
         admission = Admission(
-            self._forge, self._tasks, self._listed, active, task_ids, cleared, min(room, ADMISSIONS_MAX)
+            self._forge, self._tasks, self.listed, active, task_ids, cleared, min(room, ADMISSIONS_MAX)
         )
         for number in new:
             with self._isolating(number):
@@ -129,20 +151,36 @@ class IssueSource:
         """
         memory, now_us = self._memory[number], self._runtime.now_us()
         if memory.admit_at_us is None:
-            memory.admit_at_us = min(now_us, instant_us(self._listed[number].updated_at)) + self._poll_us
+            memory.admit_at_us = min(now_us, instant_us(self.listed[number].updated_at)) + self._poll_us
         return now_us >= memory.admit_at_us
 
     def _update(self, number: int, task: UserTask) -> None:
         """Update the status comment on issue `number`. Close the issue once its fix is pushed."""
         memory, final = self._memory[number], status_comment.final_landing(self._store, task)
-        state = task.status, task.last.task_id, task.last.state, task.last.updated_at, final is None
+        if (issue := self.listed.get(number)) and self._tasks.is_overruled(task):
+            self._tasks.mark(task, has_ended=False)
+        if issue and issue != memory.compared and task.status in UNFINISHED:
+            memory.is_edit_ignored = not edits.apply(self._forge, self._store, issue, task)
+            memory.compared = issue
+        is_ignored = memory.is_edit_ignored and task.status in UNFINISHED
+        state = (
+            task.status,
+            task.last.task_id,
+            task.last.state,
+            task.last.updated_at,
+            final is None,
+            is_ignored,
+        )
         memory.may_have_landed = False
         if memory.described != state:
-            self._report(number, Report(status_comment.describe(self._store, task), id_of(task)))
+            status = status_comment.describe(self._store, task)
+            self._report(
+                number, Report(status + (status_comment.EDIT_IGNORED if is_ignored else ""), id_of(task))
+            )
             memory.described = state
         if final and final.landing and final.landed and final.landed.pushed_to:
             if self._was_reopened(number, final.landing):
-                self._tasks.mark_ended(task)  # so that the next poll creates a new task
+                self._tasks.mark(task, has_ended=True)  # so that the next poll creates a new task
             else:
                 self._forge.close_issue(number)
             self._is_settled = False
@@ -170,7 +208,7 @@ class IssueSource:
             for each in found
             if each and each.task and each.state is not State.DONE
         ]
-        if any(each and each.number in self._listed for each in origins):
+        if any(each and each.number in self.listed for each in origins):
             return
         issues = [each and read(self._forge, each.number) for each in origins]
         if all(issue and not issue.is_open for issue in issues):
@@ -178,17 +216,41 @@ class IssueSource:
         else:
             self._hold(number)
 
-    def _withdraw(self, number: int, task: UserTask | None) -> None:
+    def _is_leaving(self, number: int, issue: Issue | None) -> bool:
+        """Return True if an issue that is not listed was withdrawn, other than by merging its task's work."""
+        if issue and is_wanted(issue, self._label):
+            return False  # the list changed between two of its pages
+        task, is_closed = self._active.get(number), issue is None or not issue.is_open
+        return not (
+            task and task.status in UNFINISHED and self._may_have_landed(number, task, is_closed=is_closed)
+        )
+
+    def _doubt(self, leaving: dict[int, Issue | None]) -> str:
+        """Return a question for a person if so many issues were withdrawn that it may be a mistake."""
+        tasks = {number: self._active[number] for number in leaving if number in self._active}
+        count = sum(task.status in UNFINISHED for task in tasks.values())
+        is_unlabelled = any(issue and issue.is_open for number, issue in leaving.items() if number in tasks)
+        if is_unlabelled and not self.listed and not self._forge.has_label(self._label):
+            problem = f"The label {self._label!r} no longer exists"
+            advice = "rename it back, or change `label` under [forge.issues] and restart"
+        elif count > CANCELLATIONS_MAX:
+            problem, advice = "Many issues were closed or lost their label together", "undo that"
+        else:
+            return ""
+        numbers = shortened(", ".join(f"#{number}" for number in tasks), 200)
+        return (
+            f"{problem} in {self._forge.repository}. Nothing is pushed or merged for {numbers}. To continue,"
+            f' {advice}. Or answer "{CANCEL}" to end their tasks ({count} unfinished) and close'
+            " their pull requests."
+        )
+
+    def _withdraw(self, number: int, issue: Issue | None, task: UserTask | None) -> None:
         """Cancel the task of an issue that was closed or lost its label, and post the final status."""
-        issue, reported = read(self._forge, number), self._memory[number].reported
-        if issue and self._is_wanted(issue):
-            return  # the list changed between two of its pages
+        reported = self._memory[number].reported
         is_closed = issue is None or not issue.is_open
         reason = "was closed" if is_closed else "lost its label"
         status = f"Stopped, because the issue {reason}."
         if task and task.status in UNFINISHED:
-            if self._may_have_landed(number, task, is_closed=is_closed):
-                return
             self._tasks.cancel(latest_id(task))
             after = resolution.resolve(self._store, latest_id(task))
             if after and after.state is not State.FAILED:
@@ -202,7 +264,7 @@ class IssueSource:
             task_id = id_of(task) if task else reported.task_id if reported else None
             self._report(number, Report(status, task_id, has_ended=True))
         if task:
-            self._tasks.mark_ended(task)
+            self._tasks.mark(task, has_ended=True)
         del self._memory[number]
 
     def _may_have_landed(self, number: int, task: UserTask, *, is_closed: bool) -> bool:
@@ -217,9 +279,6 @@ class IssueSource:
         is_pushing = task.last.kind == landing_tasks.KIND and task.last.state == "leased"
         memory.may_have_landed = is_closed and is_pushing and not memory.may_have_landed  # for one poll
         return memory.may_have_landed
-
-    def _is_wanted(self, issue: Issue) -> bool:
-        return issue.is_open and self._label.casefold() in map(str.casefold, issue.labels)
 
     def _report(self, number: int, report: Report) -> None:
         if self._memory[number].reported != report:
@@ -247,8 +306,8 @@ class IssueSource:
         return memory.held is not None
 
     def _version_of(self, number: int) -> object:
-        others = [(other in self._listed, other in self._active) for other in self._memory[number].awaited]
-        return self._listed.get(number), others
+        others = [(other in self.listed, other in self._active) for other in self._memory[number].awaited]
+        return self.listed.get(number), others
 
     @contextmanager
     def _isolating(self, number: int) -> Iterator[None]:

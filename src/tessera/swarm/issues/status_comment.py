@@ -1,6 +1,7 @@
 """Maintain the single comment on an issue that shows the status of the issue's task.
 
-The comment may be public, so it never quotes an error or an agent's output.
+The comment may be public, so whatever it quotes is short and redacted. Questions and failures get their own
+comments, from `conversation`.
 """
 
 from __future__ import annotations
@@ -19,9 +20,16 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.lifecycle.resolution import Dependency, State
-from tessera.user_tasks import acceptance
+from tessera.swarm.pull_requests import texts
+from tessera.user_tasks import acceptance, problems
+from tessera.user_tasks.stored import waiting_text
 
 RESTART: Final = "To start over, remove the label, wait for this comment to change, and add the label again."
+EDIT_IGNORED: Final = f"\n\nThe issue was edited, but its task keeps the earlier text. {RESTART}"
+PAUSED: Final = (
+    "Paused, because the label is gone or many issues were withdrawn together. Undo that to continue, or"
+    " confirm the cancellation in Tessera: `tessera status` shows how."
+)
 QUEUED: Final = "Queued."
 _MARKER: Final = re.compile(r"<!-- tessera status(?: task=(\S+))?( ended)? -->")
 
@@ -39,7 +47,7 @@ class Report:
         """This report as Markdown, starting with an HTML comment that identifies it as Tessera's."""
         fields = (f" task={self.task_id}" if self.task_id else "") + (" ended" if self.has_ended else "")
         footer = f"\n\nTask `{self.task_id}`" if self.task_id else ""
-        return f"<!-- tessera status{fields} -->\n**Tessera:** {self.text}{footer}"
+        return f"<!-- tessera status{fields} -->\n**Tessera:** {texts.inert(self.text)}{footer}"
 
 
 def read(forge: Forge, comments: Sequence[Comment]) -> Report | None:
@@ -81,17 +89,22 @@ def describe(store: Tessera, task: UserTask) -> str:
         where = "" if outcome.pushed_to else ", which has not been pushed"
         through = f", through {outcome.pull_request}" if outcome.pull_request else ""
         return f"Landed in `{outcome.into}` as {outcome.landed}{through}{where}."
+    link = link_of(store, store.task(last.task_id))
+    place = f" on {link.url}" if link else ""
     match task.status:
         case Status.LANDED | Status.UNCHANGED:
             return f"The agent finished without changes. {logs} shows its answer. {RESTART}"
         case Status.CANCELLED | Status.DISMISSED:
             return f"The task was {task.status}. {RESTART}"
         case Status.FAILED if last.state == "dead":
-            return f"The task failed. {logs} shows why, and `tessera retry {last.task_id}` tries again."
+            return f"The task failed{place}. {logs} shows why. `tessera retry {last.task_id}` tries again."
         case Status.FAILED:
-            return f"A person decided not to land this work. {RESTART}"
+            reopen = "To continue, reopen the pull request. " if link else ""
+            return f"This work will not land:\n\n{texts.quotation(task.reason)}\n\n{reopen}{RESTART}"
+        case Status.BLOCKED if task.blockage:
+            return "The task is blocked, because a task that it needs has failed."
         case Status.BLOCKED:
-            return "The task is blocked. `tessera status` shows what to do."
+            return f"The task is blocked:\n\n{texts.quotation(problems.description_in(task.reason)[1])}"
     if last.wait_reason == "input":
         for asked in store.questions(last.task_id, open=True).questions:
             if task_id := acceptance.task_of(asked.answer_schema):
@@ -99,9 +112,9 @@ def describe(store: Tessera, task: UserTask) -> str:
                     f"The agent changed nothing. {logs} shows its answer. Issues that depend on this one wait"
                     f" until it is closed, or accepted with `{acceptance.command_for(task_id)}`."
                 )
-        return "Waiting for a person. `tessera status` shows the question."
-    if (link := link_of(store, store.task(last.task_id))) and link.waiting_for:
-        return f"The pull request {link.url} is waiting for {link.waiting_for}."
+        return f"Waiting for an answer{place}."
+    if link and link.waiting_for:
+        return f"The pull request {link.url} is {waiting_text(link.waiting_for, link.detail)}."
     if is_landing:
         return "The agent has finished, and its work is being checked."
     if awaited := _awaited_by(store, last.task_id):
@@ -127,4 +140,4 @@ def _own(forge: Forge, comments: Sequence[Comment]) -> list[Comment]:
     Look-alike comments from untrusted accounts are ignored.
     """
     marked = [comment for comment in comments if _MARKER.match(comment.body)]
-    return [each for each in marked if each.author == forge.login() or forge.is_trusted(each.author)]
+    return [each for each in marked if forge.is_own_account(each.author) or forge.is_trusted(each.author)]

@@ -1,9 +1,4 @@
-"""Create, find and cancel the tasks that belong to a repository's issues.
-
-An issue's task has the fixed id `REPO-issue-NUMBER`, such as `shop-issue-7`, which prevents duplicates.
-Closing the issue or removing its trigger label ends that task for good. If the issue is later reopened or
-labelled again, it gets a new task: `shop-issue-7.2`, then `shop-issue-7.3`, and so on.
-"""
+"""Create, find and cancel the tasks that belong to a repository's issues."""
 
 from __future__ import annotations
 
@@ -14,17 +9,14 @@ from contextlib import suppress
 import msgspec
 
 from tessera.core.errors import InvalidState, NotFound
-from tessera.core.limits import PAGE_MAX
-from tessera.core.safe_text import shortened
 from tessera.library import Tessera
-from tessera.queue.titles import TITLE_CHARS
 from tessera.swarm.dependencies import task_status
-from tessera.swarm.dependencies.task_status import UserTask
+from tessera.swarm.dependencies.task_status import UNFINISHED, UserTask
 from tessera.swarm.forges.model import Issue
 from tessera.swarm.issues.text import TaskText
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.origin import ORIGIN, Origin
+from tessera.swarm.lifecycle.origin import ORIGIN, RESTORED, Origin, generation_of, withdrawn_at
 from tessera.swarm.lifecycle.resolution import State
 from tessera.user_tasks.names import WITHDRAWN
 
@@ -37,23 +29,34 @@ class IssueTasks:
         self._queue = queue
         self._repository = repository
         self._worker = worker
-        self._ended: dict[str, bool] = {}  # by task id
+        self._withdrawn_at: dict[str, str | None] = {}  # by the id of a task's first round
         name = re.sub(r"[^a-z0-9]+", "-", repository.rpartition("/")[2].lower()).strip("-")
         self._prefix = f"{name[:60] or 'repository'}-issue-"
-        self._pattern = re.compile(rf"{self._prefix}(\d+)(?:\.(\d+))?")
 
     def latest(self) -> dict[int, UserTask]:
-        """Return the newest task of each issue, by the issue's number."""
+        """Return the newest task of each issue, by its number. Cancel older ones that were retried."""
         found = {}
         for task in task_status.of_queue(self._store, self._queue):
-            if match := self._pattern.fullmatch(id_of(task)):
-                found[int(match[1]), int(match[2] or 1)] = task
-        return {number: found[number, generation] for number, generation in sorted(found)}
+            name, generation = generation_of(id_of(task)) or ("", 0)
+            if (digits := name.removeprefix(self._prefix)).isdecimal():
+                found[int(digits), generation] = task
+        latest = {number: found[number, generation] for number, generation in sorted(found)}
+        for (number, _), task in found.items():
+            # A later round or a merge task may have a merge to record, and otherwise ends by itself.
+            is_first_round = landing_tasks.original_id(task.last.task_id) == task.last.task_id
+            if (
+                task is not latest[number]
+                and task.status in UNFINISHED
+                and is_first_round
+                and task.last.kind != landing_tasks.KIND
+            ):
+                self.cancel(latest_id(task))
+        return latest
 
     def next_id(self, number: int, previous: str | None) -> str:
         """Return the id for an issue's next task: `NAME-issue-7` at first, then `NAME-issue-7.2`, etc."""
-        match = self._pattern.fullmatch(previous or "")
-        return f"{self._prefix}{number}" + (f".{int(match[2] or 1) + 1}" if match else "")
+        found = generation_of(previous or "")
+        return f"{self._prefix}{number}" + (f".{found[1] + 1}" if found else "")
 
     def enqueue(self, task_id: str, issue: Issue, text: TaskText, depends_on: Sequence[str]) -> bool:
         """Create the task for `issue`, and return True on success.
@@ -65,7 +68,7 @@ class IssueTasks:
             queue=self._queue,
             kind="task",
             task_id=task_id,
-            title=shortened(text.title, TITLE_CHARS) or None,
+            title=text.title or None,
             brief={"do": text.text, ORIGIN: msgspec.to_builtins(origin)},
             depends_on=list(depends_on),
         )
@@ -77,15 +80,17 @@ class IssueTasks:
 
     def has_ended(self, task: UserTask) -> bool:
         """Return True if Tessera has stopped tracking `task`, for example because its issue was closed."""
-        if (task_id := id_of(task)) not in self._ended:
-            self._ended[task_id] = any(map(self._has_note, task.task_ids))
-        return self._ended[task_id]
+        return task.status not in UNFINISHED and (self._withdrawal(task) or "") >= task.last.created_at
 
-    def mark_ended(self, task: UserTask) -> None:
-        """Mark `task` as ended, so that later polls stop tracking it and updating its issue."""
+    def is_overruled(self, task: UserTask) -> bool:
+        """Return True if a person has continued `task` although its issue was withdrawn."""
+        return task.status in UNFINISHED and self._withdrawal(task) is not None
+
+    def mark(self, task: UserTask, *, has_ended: bool) -> None:
+        """Record whether later polls should stop tracking `task` and updating its issue."""
         with suppress(NotFound):
-            self._store.note(WITHDRAWN, latest_id(task), worker=self._worker)
-        self._ended[id_of(task)] = True
+            self._store.note(WITHDRAWN if has_ended else RESTORED, latest_id(task), worker=self._worker)
+        self._withdrawn_at.pop(id_of(task), None)
 
     def cancel(self, task_id: str) -> None:
         """Cancel a task's remaining work, including its retries, review rounds, merge and subtasks."""
@@ -98,10 +103,15 @@ class IssueTasks:
             with suppress(InvalidState):  # it has just ended
                 self._store.cancel((current.landing or current.task).task_id, WITHDRAWN)
 
-    def _has_note(self, task_id: str) -> bool:
-        with suppress(NotFound):
-            return any(note.text == WITHDRAWN for note in self._store.notes(task_id, limit=PAGE_MAX).notes)
-        return False
+    def _withdrawal(self, task: UserTask) -> str | None:
+        if (task_id := id_of(task)) not in self._withdrawn_at:
+            self._withdrawn_at[task_id] = withdrawn_at(self._store, task.task_ids)
+        return self._withdrawn_at[task_id]
+
+
+def is_withdrawn(store: Tessera, task: UserTask) -> bool:
+    """Return True if the issue of `task` was closed or lost its label, and the task has not run since."""
+    return (withdrawn_at(store, task.task_ids) or "") >= task.last.created_at
 
 
 def latest_id(task: UserTask) -> str:

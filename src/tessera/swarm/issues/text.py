@@ -7,12 +7,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tessera.swarm.forges.model import Comment, Issue
+from tessera.core.safe_text import shortened
+from tessera.queue.titles import TITLE_CHARS
+from tessera.swarm.forges.model import Comment, Forge, Issue
 from tessera.swarm.forges.quotations import without_untrusted
 from tessera.swarm.lifecycle.work import fitted
+from tessera.swarm.pull_requests import addressing, texts
 
-ADOPT: Final = "/tessera"  # starts a comment that takes the place of an untrusted description
+ADOPT: Final = addressing.PREFIX  # starts a comment that takes the place of an untrusted description
 TEXT_BYTES_MAX: Final = 400_000
+_COMMENT: Final = "\n\nComment by "
 _OWN_COMMENT: Final = re.compile(r"^<!-- tessera\b", re.MULTILINE)
 _ADOPTION: Final = re.compile(rf"\s*{ADOPT}\s+(\S.*)", re.DOTALL)
 _HIDDEN: Final = re.compile(r"^ {0,3}(```|~~~).*?^ {0,3}\1|<!--.*?-->", re.DOTALL | re.MULTILINE)
@@ -29,6 +33,16 @@ class TaskText:
     title: str
     text: str
     depends_on: tuple[int, ...]  # the issues that the description names
+
+
+def read(forge: Forge, issue: Issue, comments: Sequence[Comment]) -> TaskText | None:
+    """Build a task's text like `of`, without the comments that were answers or commands for Tessera."""
+    answers = texts.answer_ids(forge, comments)
+    commands = (addressing.RETRY, addressing.ACCEPT)
+    kept = [
+        each for each in comments if each.id not in answers and addressing.word_in(each.body) not in commands
+    ]
+    return of(issue, kept, forge.is_trusted)
 
 
 def of(issue: Issue, comments: Sequence[Comment], is_trusted: Callable[[str], bool]) -> TaskText | None:
@@ -48,10 +62,19 @@ def of(issue: Issue, comments: Sequence[Comment], is_trusted: Callable[[str], bo
         description, trusted = match[1], trusted[position + 1 :]
     parts, quotable = [description.strip()], [Comment(0, issue.author, issue.body, ""), *comments]
     for each in trusted:
-        parts.append(f"Comment by {each.author}:\n{without_untrusted(each, quotable, is_trusted).strip()}")
-    text = "\n\n".join(parts).replace("\r\n", "\n").replace("\0", "")
-    if (shortened := fitted(text, TEXT_BYTES_MAX)) != text:
-        text = f"{shortened}\n[The remaining comments are too long to include.]"
+        parts.append(f"{_COMMENT}{each.author}:\n{without_untrusted(each, quotable, is_trusted).strip()}")
+    text = "".join(parts).replace("\r\n", "\n").replace("\0", "")
+    if (start := fitted(text, TEXT_BYTES_MAX)) != text:
+        text = f"{start}\n[The remaining comments are too long to include.]"
+    return TaskText(shortened(text.partition("\n")[0], TITLE_CHARS), text, dependencies_in(description))
+
+
+def description_in(text: str) -> str:
+    """Return a task's text without the issue's comments."""
+    return text.partition(_COMMENT)[0]
+
+
+def dependencies_in(description: str) -> tuple[int, ...]:
+    """Return the numbers of the issues in lines such as `Depends on #3`."""
     lists = _DEPENDENCIES.findall(_HIDDEN.sub("", description))
-    numbers = dict.fromkeys(int(number) for each in lists for number in re.findall(r"\d+", each))
-    return TaskText(text.partition("\n")[0], text, tuple(numbers))
+    return tuple(dict.fromkeys(int(number) for each in lists for number in re.findall(r"\d+", each)))

@@ -1,13 +1,30 @@
-"""Record which forge issue a task was created from."""
+"""Record which forge issue a task was created from, and whether that issue still wants the task.
+
+An issue's task has the fixed id `REPO-issue-NUMBER`, such as `shop-issue-7`. If the issue is withdrawn and
+later reopened or labelled again, it gets a new task: `shop-issue-7.2`, then `shop-issue-7.3`, and so on.
+"""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
 
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.library import Tessera
+from tessera.queue.removed_tasks import was_removed
+from tessera.swarm.forges.model import Issue
+from tessera.user_tasks.names import WITHDRAWN, original_id
+from tessera.user_tasks.related_tasks import steps_of
+
 ORIGIN: Final = "forge_issue"  # the key of `Origin` in a brief
+RESTORED: Final = "The issue is open and has its label again."  # a note that undoes `WITHDRAWN`
+_ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
 
 
 class Origin(Struct, frozen=True):
@@ -24,3 +41,42 @@ def origin_in(brief: Any) -> Origin | None:
         return msgspec.convert(brief[ORIGIN], Origin)
     except (KeyError, TypeError, msgspec.ValidationError):
         return None
+
+
+def is_wanted(issue: Issue, label: str) -> bool:
+    """Return True if an issue is open and has the `label` that gives it to the agents."""
+    return issue.is_open and label.casefold() in map(str.casefold, issue.labels)
+
+
+def generation_of(task_id: str) -> tuple[str, int] | None:
+    """Split the id `shop-issue-7.2` into `("shop-issue-7", 2)`. Return None unless it is an issue's."""
+    match = _ISSUE_TASK.fullmatch(original_id(task_id))
+    return (match[1], int(match[2] or 1)) if match else None
+
+
+def replacement_of(store: Tessera, task_id: str) -> str | None:
+    """Return the id of the next task of the same issue, or None. `task_id` may be any of a task's ids."""
+    steps = steps_of(lambda name, follow: store.task(name, follow=follow), task_id)
+    is_from_issue = any(origin_in(step.task.brief) for step in steps)
+    if not is_from_issue or (found := generation_of(steps[0].task.task_id)) is None:
+        return None
+    next_id = f"{found[0]}.{found[1] + 1}"
+    try:
+        return store.task(next_id).task_id
+    except NotFound as error:
+        return next_id if was_removed(error) else None
+
+
+def withdrawn_at(store: Tessera, task_ids: Iterable[str]) -> str | None:
+    """Return when the issue of a task was withdrawn, or None if it never was or has been restored.
+
+    `task_ids` are the ids of the task's rounds. A round that began later was started by a person, and
+    continues regardless of the issue.
+    """
+    marks = []
+    for task_id in task_ids:
+        with suppress(NotFound):
+            notes = store.notes(task_id, limit=PAGE_MAX).notes
+            marks += [(note.created_at, note.text) for note in notes if note.text in (WITHDRAWN, RESTORED)]
+    created_at, text = max(marks, default=(None, RESTORED))
+    return created_at if text == WITHDRAWN else None

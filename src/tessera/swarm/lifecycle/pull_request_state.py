@@ -58,6 +58,10 @@ class State(Publication, omit_defaults=True):
     has_conflict: bool = False
     refused_at: int = 0  # when the forge last refused to merge, if nothing has happened since
     refusals: int = 0
+    refusal: str = ""  # the forge's reason
+    offered_head: str | None = None  # the commit that the forge has agreed to merge later
+    earlier_entry: int | None = None  # the stay in the forge's merge queue before that
+    is_merged: bool = False
     question_id: str | None = None  # of the open question
     asked_about: list[str] = []  # the keys of the problems that it names
 
@@ -65,7 +69,9 @@ class State(Publication, omit_defaults=True):
     def link(self) -> Link | None:
         """The pull request's number, URL and status, or None if it has not been opened yet."""
         record = self.record
-        return None if record.number is None else Link(record.number, record.url, self.waiting_for, self.detail)
+        return (
+            None if record.number is None else Link(record.number, record.url, self.waiting_for, self.detail)
+        )
 
     def save(self, context: Context) -> None:
         """Save this state in the current task's checkpoint, if it has changed."""
@@ -103,15 +109,14 @@ def inherited(task: TaskView) -> Record | None:
     return returned.pull_request if returned else None
 
 
-def record_of(store: Tessera, task: TaskView) -> Record | None:
-    """Return the details of the pull request that `task` fixes or merges, or None if it has none."""
-    if task.kind != tasks.KIND:
-        return inherited(task)
-    if state := read(store.handover(task.task_id).checkpoint):
-        return state.record
-    with suppress(NotFound):
-        return inherited(store.task(task.brief["task"]))
-    return None
+def with_history(store: Tessera, landing: TaskView) -> State | None:
+    """Return a merge task's state as another round needs it: with what earlier rounds have handled."""
+    if state := read(store.handover(landing.task_id).checkpoint):
+        state.update(has_requests=state.is_unchanged and state.record.has_requests)
+        with suppress(NotFound):
+            if earlier := inherited(store.task(landing.brief["task"])):
+                state.update(handled=(*earlier.handled, *state.record.handled), sources=earlier.sources)
+    return state
 
 
 def link_of(store: Tessera, task: TaskView) -> Link | None:

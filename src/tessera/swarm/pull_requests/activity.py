@@ -1,4 +1,4 @@
-"""Read a pull request's CI results, comments and reviews."""
+"""Read a pull request's CI results, comments, reviews and rules."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.limits import SECOND_US
-from tessera.swarm.forges.model import Check, Comment, Forge, PullRequest, Review
+from tessera.swarm.forges.model import Check, Comment, Forge, PullRequest, QueueEntry, Review, Rules
+from tessera.swarm.lifecycle.pull_request_state import State
 from tessera.swarm.pull_requests import texts
 
 # A pull request is read less often the longer nothing has happened on it.
@@ -18,38 +19,40 @@ BACKOFF_SECONDS_MAX: Final = 900.0
 
 
 class Activity(Struct, frozen=True):
-    """An open pull request with its CI results, conversation and reviews."""
+    """An open pull request with its CI results, conversation, reviews and rules."""
 
     pull_request: PullRequest
     checks: list[Check]
     comments: list[Comment]
     reviews: list[Review]
+    rules: Rules
+    queue_entry: QueueEntry | None
 
     @property
     def fingerprint(self) -> str:
-        """A hash that changes with the pull request's head, base, draft flag, CI, comments or reviews."""
+        """A hash that changes with everything on the forge that Tessera responds to."""
         pull_request = self.pull_request
         facts = (
-            (pull_request.head, pull_request.into, pull_request.is_draft),
+            (pull_request.head, pull_request.into, pull_request.is_draft, self.rules, self.queue_entry),
             sorted((check.name, check.state) for check in self.checks),
-            [comment.id for comment in self.comments if not texts.is_own(comment)],
-            [(review.id, review.verdict, len(review.comments)) for review in self.reviews],
+            [(comment.id, comment.body) for comment in self.comments if not texts.is_own(comment)],
+            [
+                (review.id, review.verdict, review.body, [comment.body for comment in review.comments])
+                for review in self.reviews
+            ],
         )
         return hashlib.sha256(msgspec.json.encode(facts)).hexdigest()[:16]
 
-    def checks_in(self, state: str) -> list[Check]:
-        """Return the CI jobs in `state`, which is "pending", "passed" or "failed"."""
-        return [check for check in self.checks if check.state == state]
 
-
-def read(forge: Forge, pull_request: PullRequest) -> Activity:
+def read(forge: Forge, pull_request: PullRequest, state: State) -> Activity:
     """Read the activity on an open pull request."""
-    number = pull_request.number
-    return Activity(
-        pull_request, forge.checks(pull_request.head), forge.comments(number), forge.reviews(number)
-    )
+    number, rules = pull_request.number, forge.rules(pull_request.into)
+    # A queue that classic branch protection requires shows only in the response to a merge.
+    entry = forge.queue_entry(number) if rules.has_merge_queue or state.offered_head else None
+    checks = forge.checks(pull_request.head)
+    return Activity(pull_request, checks, forge.comments(number), forge.reviews(number), rules, entry)
 
 
-def pause_seconds(idle_us: int, poll_seconds: float) -> float:
+def pause_seconds(idle_us: int, poll_seconds: float, seconds_max: float = BACKOFF_SECONDS_MAX) -> float:
     """Return the delay before polling a pull request again. It grows with the idle time."""
-    return max(poll_seconds, min(BACKOFF_SHARE * idle_us / SECOND_US, BACKOFF_SECONDS_MAX))
+    return max(poll_seconds, min(BACKOFF_SHARE * idle_us / SECOND_US, seconds_max))

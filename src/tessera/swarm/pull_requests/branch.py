@@ -108,7 +108,9 @@ class Branches:
         )
         return work.commit if is_needless_merge else added
 
-    def next_commit(self, candidate: Candidate, tip: str, head: str, known: str | None) -> str | NeedsChanges:
+    def next_commit(
+        self, candidate: Candidate, tip: str, head: str, known: str | None, message: str
+    ) -> str | NeedsChanges:
         """Build the commit that adds an agent's fixes to an existing pull request.
 
         Args:
@@ -116,6 +118,7 @@ class Branches:
             tip: The target branch's latest commit, which is merged in too.
             head: The pull request's latest commit, on which the new commit is built.
             known: The pull request's latest commit at the time when the agent started.
+            message: The new commit's message.
 
         Returns:
             The new commit, `head` if the agent changed nothing, or `NeedsChanges` if there are conflicts.
@@ -134,7 +137,7 @@ class Branches:
             if isinstance(updated, str) and self.tree(updated) == self.tree(final):
                 return head
             source = [(provenance.SOURCE_TRAILER, work.commit)]
-            message = with_trailers(texts.without_actions(message_of(candidate)), source)
+            message = with_trailers(texts.without_actions(message), source)
             parents = [updated] if isinstance(updated, str) else [head, tip]
             commit = self._history.commit(self.tree(final), parents, message)
             if (worktree.path / submodules.FILE).exists():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from typing import Final
 
@@ -15,12 +16,16 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, Landed, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tessera.swarm.pull_requests import feedback, texts
+from tessera.swarm.pull_requests.activity import Activity
+from tessera.swarm.pull_requests.reconcile import Action
 from tessera.swarm.pull_requests.visit import WATCHED_SECONDS_MAX, Visit
 from tessera.swarm.runners.commit_message import with_trailers
 
 WAKE_SECONDS: Final = 0.2
 REFUSAL_BACKOFF: Final = 4  # each try may run the check
 REFUSALS_COUNTED_MAX: Final = 10
+_STRATEGIES: Final[tuple[Strategy, ...]] = ("merge", "squash", "rebase")
+_ABOUT_REVIEWS: Final = re.compile("approv|review", re.IGNORECASE)
 
 
 class Merger:
@@ -29,53 +34,67 @@ class Merger:
     def __init__(self) -> None:
         self._turn = threading.Lock()
 
-    def merge(self, visit: Visit, pull_request: PullRequest, if_refused: Awaited) -> Outcome | str | None:
-        """Merge `pull_request` on the forge, after running the check command on a local trial merge.
+    def merge(self, visit: Visit, seen: Activity, action: Action) -> Outcome | str:
+        """Run the check on a local trial merge, and then have the forge merge the pull request.
 
-        Args:
-            if_refused: The status to show if the forge refuses the merge, such as "waiting for review".
-
-        Returns:
-            - None, if the pull request was merged.
-            - The check's error text, if the check failed.
-            - An `Outcome`, if the merge must be tried again later, as when the forge refuses it.
+        Return the check's error text if it failed.
         """
-        if visit.state.refusals and visit.now_us < (retry_at_us := _retry_at_us(visit)):
-            return visit.wait(if_refused, retry_at_us)
+        if visit.state.refusals and visit.now_us < _retry_at_us(visit):
+            return _wait_after_refusal(visit, action)
         while not self._turn.acquire(timeout=WAKE_SECONDS):
             visit.context.check()
         try:
-            return _merge(visit, pull_request, if_refused)
+            result = _merge(visit, seen, action)
         finally:
             self._turn.release()
+        if result is not None:
+            return result
+        merged = visit.forge.pull_request(seen.pull_request.number)
+        return conclude(visit, merged) if merged.state == "merged" else Postponed(1)
 
 
-def _merge(visit: Visit, pull_request: PullRequest, if_refused: Awaited) -> Outcome | str | None:
-    branches, state, head = visit.branches, visit.state, pull_request.head
-    tip = branches.tip()
+def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None:
+    branches, state, pull_request = visit.branches, visit.state, seen.pull_request
+    head, tip = pull_request.head, branches.tip()
     merged = branches.updated(head, tip)
     if not isinstance(merged, str):
         return Postponed()  # the next lease reports the conflict
     checked = state.checked
     if why := visit.check(merged, tip):
         return why
+    if state.checked != checked and branches.tip() != tip:
+        return Postponed()
+    # People may have commented during the check, or during the wait for other merges.
+    if visit.read(visit.forge.pull_request(pull_request.number)).fingerprint != seen.fingerprint:
+        return Postponed()
+    state.earlier_entry = seen.queue_entry.id if seen.queue_entry else None
     visit.save()
-    if (state.checked != checked and branches.tip() != tip) or not tasks.is_held(visit.context):
+    if not tasks.is_held(visit.context):
         return Postponed()
     sources = [(provenance.SOURCE_TRAILER, commit) for commit in visit.sources]
     message = with_trailers(texts.without_actions(message_of(visit.candidate)), sources)
     try:
-        visit.forge.merge(pull_request.number, head, _strategy(visit, head, tip), message)
+        if visit.forge.merge(pull_request.number, head, _strategy(visit, seen, tip), message):
+            return None
     except MergeRefused as refusal:
         if refusal.is_behind and merged != head:
             if branches.push(merged, pull_request.branch, head):
                 visit.set_head(merged)
             return Postponed()
-        if not state.refusals:
-            visit.services.say(f"{visit.candidate.title}: the forge does not allow the merge yet: {refusal}")
         state.refused_at, state.refusals = visit.now_us, min(state.refusals + 1, REFUSALS_COUNTED_MAX)
-        return visit.wait(if_refused, _retry_at_us(visit))
-    return None
+        state.refusal = str(refusal)
+        return _wait_after_refusal(visit, action)
+    state.offered_head = head
+    awaited = Awaited.MERGE_QUEUE if seen.rules.has_merge_queue else Awaited.MERGE
+    return visit.wait(awaited, visit.now_us + int(visit.services.settings.poll_seconds * SECOND_US))
+
+
+def _wait_after_refusal(visit: Visit, action: Action) -> Postponed:
+    """Wait for what the rules are known to lack, or else for what the forge has named."""
+    reason, awaited = action.text or visit.state.refusal, action.awaited
+    if not action.text and not _ABOUT_REVIEWS.search(reason):
+        awaited = Awaited.MERGE
+    return visit.wait(awaited, _retry_at_us(visit), reason)
 
 
 def _retry_at_us(visit: Visit) -> int:
@@ -83,16 +102,18 @@ def _retry_at_us(visit: Visit) -> int:
     return visit.state.refused_at + int(min(seconds, WATCHED_SECONDS_MAX) * SECOND_US)
 
 
-def _strategy(visit: Visit, head: str, tip: str) -> Strategy:
-    """Return the strategy with which to merge the pull request, normally the configured one.
+def _strategy(visit: Visit, seen: Activity, tip: str) -> Strategy:
+    """Return the configured strategy, or else one that the forge allows.
 
-    "rebase" is replaced by "squash" if the branch has merge commits, because rebasing would drop their
-    conflict resolutions.
+    "rebase" is avoided if the branch has merge commits, because rebasing would drop their conflict
+    resolutions.
     """
-    repository = visit.services.repository
-    strategy = repository.landing.strategy or "merge"
-    if strategy == "rebase" and repository.clone.git.text("rev-list", "--merges", f"{tip}..{head}", "--"):
-        return "squash"
+    repository, allowed = visit.services.repository, seen.rules.methods
+    default: Strategy = min(allowed or _STRATEGIES, key=_STRATEGIES.index)
+    strategy = repository.landing.strategy or default
+    merges = ("rev-list", "--merges", f"{tip}..{seen.pull_request.head}", "--")
+    if strategy == "rebase" and repository.clone.git.text(*merges):
+        return "squash" if "squash" in allowed or "merge" not in allowed else "merge"
     return strategy
 
 
@@ -104,6 +125,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
     repository, forge, work = visit.services.repository, visit.forge, visit.candidate.work
     git, head, url = repository.clone.git, pull_request.head, pull_request.url
     assert repository.remote is not None
+    visit.state.is_merged = True
     if pull_request.into != repository.target:
         return Refused(
             work.branch,
@@ -127,6 +149,10 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         or visit.state.is_shown
         or not repository.obtain(work.commit)  # it has landed, and its ref is gone
         or visit.branches.has_all_of(tip, work.commit, visit.earlier.head)
+        or (
+            visit.is_resumed
+            and provenance.landed_as(git, work.commit, visit.earlier.head or tip, *work.bases)
+        )
     )
     if not is_complete:
         _keep_later_work(visit, pull_request)

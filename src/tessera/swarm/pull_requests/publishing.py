@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
+from typing import Final
 
 import msgspec
 
@@ -22,11 +24,15 @@ from tessera.swarm.lifecycle.outcomes import (
     Redundant,
     Refused,
 )
-from tessera.swarm.pull_requests import texts
+from tessera.swarm.pull_requests import feedback, texts
+from tessera.swarm.pull_requests.activity import Activity
+from tessera.swarm.pull_requests.addressing import ACCEPT, PREFIX
 from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.review import approvals
-from tessera.swarm.runners.commit_message import trailers_of
+from tessera.swarm.runners.commit_message import compose, summary_of, trailers_of
 from tessera.swarm.runners.task_costs import used_by
+
+_SUBJECT_PREFIX: Final = re.compile(r"(?:(?:[a-z]+(?:\([^)\n]*\))?!?:|\[[^]\n]+\]|[A-Z]+-\d+:?) )+")
 
 
 def push(visit: Visit) -> Outcome | None:
@@ -50,13 +56,13 @@ def push(visit: Visit) -> Outcome | None:
     return outcome
 
 
-def close(visit: Visit, refused: Refused) -> Refused:
-    """Close the task's pull request, if any, because a person has rejected the agent's work.
-
-    Return `refused` unchanged.
-    """
+def close(
+    visit: Visit,
+    refused: Refused,
+    text: str = "A person has refused the agent's latest changes, which ends the task.",
+) -> Refused:
+    """Close the task's pull request, if any, with the comment `text`. Return `refused` unchanged."""
     if (number := visit.state.record.number) is not None:
-        text = "A person has refused the agent's latest changes, which ends the task."
         texts.comment_once(visit.forge, number, "refused", visit.candidate.task.task_id, text)
         visit.forge.close_pull_request(number)
     return refused
@@ -91,11 +97,12 @@ def _push(visit: Visit) -> Outcome | None:
     if head is None:
         commit = branches.first_commit(candidate, tip)
     else:
-        commit = branches.next_commit(candidate, tip, head, visit.earlier.head if visit.earlier else None)
+        known = visit.earlier.head if visit.earlier else None
+        commit = branches.next_commit(candidate, tip, head, known, _message_of_fix(visit))
     if not isinstance(commit, str):
         return commit
     if commit == head:
-        visit.state.is_unchanged = True
+        visit.state.is_unchanged |= not visit.is_resumed
         return None
     if commit == tip:
         return (
@@ -114,6 +121,39 @@ def _push(visit: Visit) -> Outcome | None:
         return Postponed()
     visit.set_head(commit)
     return None
+
+
+def _message_of_fix(visit: Visit) -> str:
+    """Return the message of the commit that a later round adds. It describes only that round."""
+    message, purpose = message_of(visit.candidate), visit.state.record.purpose
+    if not purpose:
+        return message
+    # Commit conventions, which CI may enforce, often apply to the start of the subject.
+    prefix = _SUBJECT_PREFIX.match(message)
+    subject = prefix[0] + purpose if prefix else purpose[0].upper() + purpose[1:]
+    return compose(subject, str(visit.candidate.output.get("answer") or ""), "", trailers_of(message))
+
+
+def report_round(visit: Visit, seen: Activity) -> None:
+    """Post the agent's response to the feedback of the last round, and ask for another review."""
+    state, number, record = visit.state, seen.pull_request.number, visit.earlier
+    if record is None or visit.is_resumed or not (record.purpose or record.has_requests):
+        return
+    reply = texts.inert(summary_of(str(visit.candidate.output.get("answer") or "")))
+    if not state.is_unchanged:
+        reply = f"Pushed {state.record.head} to {record.purpose or 'address review comments'}.\n\n{reply}"
+    elif record.has_requests and visit.services.rules.merge:
+        reply += f"\n\n_Nothing has changed. To have this merged, approve it or reply `{PREFIX} {ACCEPT}`._"
+    task_id = visit.candidate.task.task_id
+    texts.comment_once(
+        visit.forge, number, "reply", task_id, reply.strip() or "The agent has changed nothing."
+    )
+    if state.is_unchanged:
+        approved = feedback.approvals(visit.forge, seen.reviews, seen.pull_request.head)
+        state.handle(*(f"r{review.id}" for review in approved))  # only a later approval is a reaction
+    if record.has_requests and (objectors := feedback.objectors(visit.forge, seen.reviews)):
+        visit.forge.request_reviews(number, objectors)
+    state.update(purpose="", replies=record.replies + (state.is_unchanged and record.has_requests))
 
 
 def _landed_without_pull_request(visit: Visit, commit: str) -> Landed:

@@ -14,7 +14,7 @@ from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Stage
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.pull_request_state import Awaited
-from tessera.swarm.pull_requests import activity, publishing
+from tessera.swarm.pull_requests import publishing
 from tessera.swarm.pull_requests.visit import Visit
 
 
@@ -38,8 +38,7 @@ def hold(visit: Visit, review: Stage, pull_request: PullRequest | None) -> Outco
         return outcome
     # A parked landing would not notice a merge or a close, so this one waits for the watcher instead.
     _read_head(visit)
-    if (fingerprint := activity.read(visit.forge, pull_request).fingerprint) != state.fingerprint:
-        state.fingerprint, state.changed_at, state.refusals = fingerprint, visit.now_us, 0
+    visit.read(pull_request)
     if isinstance(outcome, Postponed):
         state.question_id = None
         return visit.wait(Awaited.REVIEW, visit.now_us + int(outcome.seconds * SECOND_US))

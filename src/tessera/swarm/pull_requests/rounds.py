@@ -1,42 +1,52 @@
-"""Respond to a pull request's comments, CI failures and conflicts, by asking an agent or a person."""
+"""Observe the feedback on a pull request, and pass it on to an agent or a person."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.queue.models import Question
+from tessera.core.limits import SECOND_US
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
 from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tessera.swarm.lifecycle.work import Cause, split_brief
-from tessera.swarm.pull_requests import feedback, texts
+from tessera.swarm.pull_requests import ci, feedback, texts
 from tessera.swarm.pull_requests.activity import Activity
+from tessera.swarm.pull_requests.addressing import ACCEPT, PREFIX, RETRY
+from tessera.swarm.pull_requests.ci import Problem
+from tessera.swarm.pull_requests.reconcile import Progress
 from tessera.swarm.pull_requests.visit import Visit
-from tessera.swarm.runners.commit_message import summary_of
 
-RETRY: Final = "retry"
-ACCEPT: Final = "accept"
 ANSWER_SCHEMA: Final = {"$comment": "pull-request", "enum": [RETRY, ACCEPT]}
-CI: Final = "CI has failed"
 CONFLICT: Final = "it conflicts with the target"
 CHECK: Final = "the check fails"
+QUEUE: Final = "CI has failed in the merge queue"
+FREE_REPLIES_MAX: Final = 10  # further replies count as rounds, which ends a dialogue with an auto-responder
+NOTICES_MAX: Final = 3  # about comments that arrive after the last round
+_PURPOSES: Final = {
+    CONFLICT: "resolve conflicts",
+    CHECK: "fix the check",
+    QUEUE: "fix CI",
+    ci.FAILED: "fix CI",
+}
 
 
 class Round:
-    """Decides how to respond to the unhandled feedback on a pull request's latest commit."""
+    """The feedback on a pull request's latest commit. Creating it applies people's answers to the state."""
 
     def __init__(self, visit: Visit, activity: Activity) -> None:
         self._visit, self._state = visit, visit.state
         self._activity, self._pull_request = activity, activity.pull_request
-        listed = visit.services.settings.trusted
-        self.requests = feedback.requests(visit.forge, activity, visit.handled, listed)
-        self._approvals = {
-            f"r{review.id}" for review in feedback.approvals(visit.forge, activity.reviews, self._head)
-        }
+        self._suffix = f":{activity.pull_request.head[:12]}"  # of the keys that apply to one commit
+        self._jobs = ci.Jobs(activity.checks, activity.rules, visit.services.rules.ignore_jobs)
+        self._feedback = feedback.unhandled(
+            visit.forge, activity, visit.handled, visit.services.settings.trusted
+        )
+        approvals = feedback.approvals(visit.forge, activity.reviews, activity.pull_request.head)
+        self.approvals = {f"r{review.id}" for review in approvals}
         self._question = next(
             (
                 asked
@@ -46,36 +56,106 @@ class Round:
             ),
             None,
         )
+        self._apply_answers()
 
-    def decide(self, problems: Mapping[str, str]) -> Outcome | None:
-        """Decide what to do about the pull request's review comments and other `problems`.
+    def progress(self, problems: Sequence[Problem]) -> Progress:
+        """Return what is known about the pull request, including `problems` that were found locally."""
+        visit, state, activity = self._visit, self._state, self._activity
+        services, entry = visit.services, activity.queue_entry
+        state.failed_at = (state.failed_at or visit.now_us) if self._jobs.failure() else 0
+        is_own_entry = state.offered_head == self._pull_request.head
+        if entry and is_own_entry and not entry.is_queued and entry.id != state.earlier_entry:
+            text = QUEUE if entry.failed else "it was removed from the merge queue"
+            kind = QUEUE if entry.failed else ""
+            problems = [*problems, Problem(text, kind, is_waivable=True, occasion=f" {entry.id}")]
+        keys = {key.removesuffix(self._suffix) for key in visit.handled if key.endswith(self._suffix)}
+        return Progress(
+            settings=services.rules,
+            strategy=services.repository.landing.strategy,
+            rules=activity.rules,
+            jobs=self._jobs,
+            problems=tuple(problems),
+            sent=frozenset(keys),
+            accepted=frozenset(key.partition(" ")[2] for key in keys if key.startswith(f"{ACCEPT} ")),
+            has_requests=bool(self._feedback.requests),
+            has_rounds=self._rounds < services.rules.rounds,
+            wants_retry=bool(self._retries),
+            has_only_replied=self._has_only_replied,
+            wants_changes=bool(feedback.objectors(visit.forge, activity.reviews)),
+            approvals=len(self.approvals),
+            is_queued=entry is not None and entry.is_queued,
+            head_age_us=visit.now_us - state.head_at,
+            failure_age_us=visit.now_us - (state.failed_at or visit.now_us),
+            settle_us=int(services.settings.poll_seconds * SECOND_US),
+        )
 
-        `problems` maps each kind of problem, such as a CI failure, to its details. Return the next step: have
-        the agent make fixes, ask a person, or wait. Return None if nothing needs a response.
-        """
-        visit, state, asked = self._visit, self._state, self._question
-        keys = {f"{kind}:{self._head[:12]}" for kind in problems}
-        if asked is not None and asked.answer == RETRY and (problems or self.requests or self._is_declined):
-            return self._send_back(problems, *keys, asked.question_id)
-        if asked is not None and (asked.answer == ACCEPT or self._approvals - visit.handled):
-            state.handle(*self.requests, *self._approvals)
-            self.requests, state.is_unchanged = {}, False
-            if asked.answer == ACCEPT:
-                state.handle(*state.asked_about, *(f"{ACCEPT} {key}" for key in state.asked_about))
-                self.withdraw_question()
-        has_rounds = visit.candidate.causes.count(Cause.PULL_REQUEST) < visit.services.rules.rounds
-        if has_rounds and (self.requests or keys - visit.handled):
-            return self._send_back(problems, *keys)
-        if self.requests or self._is_declined or {f"{ACCEPT} {key}" for key in keys} - visit.handled:
-            state.asked_about = sorted(keys)
-            return self._ask(problems)
-        if problems:
-            self.withdraw_question()
-            return visit.wait(Awaited.CI if [*problems] == [CI] else Awaited.MERGE)
-        return None
+    def send_back(self, problems: Sequence[Problem]) -> Outcome:
+        """Return the outcome that gives the comments and `problems` to an agent."""
+        visit, requests, entry = self._visit, self._feedback.requests, self._activity.queue_entry
+        kinds = [each.kind for each in problems if each.kind]
+        failed = [*self._jobs.having("failed"), *(entry.failed if entry and QUEUE in kinds else ())]
+        logs = feedback.describe_failures(visit.forge, failed) if problems else ""
+        details = [*filter(None, [*(each.details for each in problems), logs]), *requests.values()]
+        if requests:
+            details.append(
+                "Your final message is posted as the reply. If a comment only asks a question, answer it"
+                " there and change nothing."
+            )
+        if not details:
+            returned = split_brief(visit.candidate.task.brief)[1]
+            details = [
+                "A person wants you to try again.",
+                returned.why.partition("\n\n")[2] if returned else "",
+            ]
+        for reply in self._feedback.withheld:
+            text = (
+                f"{reply.author}'s reply on `{reply.path}` reaches the agent without the comment above it,"
+                " whose author is not trusted. Describe the change in your own words, or add that account"
+                " to `trusted` under `[forge]`."
+            )
+            texts.comment_once(visit.forge, self._pull_request.number, "withheld", str(reply.id), text)
+        if not tasks.is_held(visit.context):
+            return Postponed()  # a cancelled landing must not start an agent
+        self._state.update(
+            has_requests=bool(requests) or self._has_only_replied,
+            purpose=_PURPOSES[kinds[0]] if kinds and not requests else "address review comments",
+        )
+        record = visit.record_for_agent(*(kind + self._suffix for kind in kinds), *requests, *self._retries)
+        headline = f"The pull request {self._pull_request.url} needs changes: {self._reasons(problems)}."
+        why, has_failed = "\n\n".join([headline, *details]), bool({*kinds} - {CONFLICT})
+        return NeedsChanges(why, Cause.PULL_REQUEST, self._pull_request.head, record, has_failed)
+
+    def ask(self, problems: Sequence[Problem]) -> Outcome:
+        """Ask a person what to do, both on the pull request and in Tessera, and wait for the answer."""
+        visit, state, pull_request = self._visit, self._state, self._pull_request
+        if state.asked_about != (keys := sorted(each.key + self._suffix for each in problems)):
+            self.withdraw_question()  # an answer must accept only what the person has read
+        situation = f"needs a person: {self._reasons(problems)}{self._obstacle(problems)}."
+        merges = visit.services.rules.merge and all(each.is_waivable for each in problems)
+        accepts = "have it merged nevertheless" if merges else "leave it as it is"
+        notice = (
+            f"This pull request {situation}\n\nFix, merge or close it. Or reply `{PREFIX} {RETRY}` to give it"
+            f" to the agent, or `{PREFIX} {ACCEPT}` to {accepts}."
+        )
+        count = min(len(self._feedback.requests), NOTICES_MAX)
+        subject = f"{visit.candidate.task.task_id} {keys} {count}"
+        texts.comment_once(visit.forge, pull_request.number, "handover", subject, notice)
+        if self._question is None:
+            state.asked_about = keys
+            state.handle(*self.approvals)  # only a later approval counts as a reaction
+            visit.save()
+            question = (
+                f"The pull request {pull_request.url} {situation} Fix, merge or close it there. Or answer"
+                f' "{RETRY}" to give it to the agent, or "{ACCEPT}" to {accepts}.'
+            )
+            self._question = visit.context.ask(question, answer_schema=ANSWER_SCHEMA)
+            visit.services.say(f"{blockers.NEEDS_ANSWER}: {visit.candidate.title}: {question}")
+        state.question_id = self._question.question_id
+        return visit.wait(Awaited.ANSWER, detail=self._reasons(problems))
 
     def withdraw_question(self) -> None:
         """Close the open question that asks a person what to do with this pull request, if any."""
+        self._state.handle(*self._retries)
         if (asked := self._question) is not None:
             self._state.handle(asked.question_id)
             self._visit.save()  # first, so that the answer is not taken for a person's
@@ -83,65 +163,43 @@ class Round:
                 self._visit.context.store.answer(asked.question_id, ACCEPT, worker=asked.asked_by)
         self._question = self._state.question_id = None
 
-    @property
-    def _head(self) -> str:
-        return self._pull_request.head
+    def _apply_answers(self) -> None:
+        """Record what people have accepted: in Tessera, in a comment, or by a new approval."""
+        state, asked, answers = self._state, self._question, dict(self._feedback.commands)
+        if asked is not None and asked.answered_at:
+            answers[asked.question_id] = str(asked.answer)
+        self._retries = [key for key, answer in answers.items() if answer == RETRY]
+        accepts = answers.keys() - self._retries
+        if (accepts or self.approvals - self._visit.handled) and (asked or self._has_only_replied):
+            state.is_unchanged = False
+            state.handle(*self.approvals)
+            if asked is not None and self._rounds >= self._visit.services.rules.rounds:
+                state.handle(*self._feedback.requests)
+                self._feedback.requests = {}
+        state.handle(*accepts)
+        if accepts and asked is not None:
+            state.handle(*(f"{ACCEPT} {key}" for key in state.asked_about))
+            self.withdraw_question()
 
     @property
-    def _is_declined(self) -> bool:
-        """True if the agent was given review comments to address, but made no changes."""
+    def _rounds(self) -> int:
+        """The number of rounds that are used up."""
+        replies = min(self._state.record.replies, FREE_REPLIES_MAX)
+        return self._visit.candidate.causes.count(Cause.PULL_REQUEST) - replies
+
+    @property
+    def _has_only_replied(self) -> bool:
         return self._state.is_unchanged and self._state.record.has_requests
 
-    def _reasons(self, problems: Mapping[str, str]) -> str:
-        count = len(self.requests)
+    def _reasons(self, problems: Sequence[Problem]) -> str:
+        count = len(self._feedback.requests)
         comments = [f"it has {count} new comment{'' if count == 1 else 's'}"] if count else []
-        return ", and ".join([*problems, *comments]) or "it has comments"
+        return ", and ".join([*(each.text for each in problems), *comments]) or "it has comments"
 
-    def _send_back(self, problems: Mapping[str, str], *keys: str) -> Outcome:
-        visit = self._visit
-        details = [
-            feedback.describe_failures(visit.forge, self._activity.checks_in("failed"))
-            if kind == CI
-            else text
-            for kind, text in problems.items()
-        ] + list(self.requests.values())
-        returned = split_brief(visit.candidate.task.brief)[1]
-        if not details and returned is not None:
-            details = ["A person wants you to try again.", returned.why.partition("\n\n")[2]]
-        if not tasks.is_held(visit.context):
-            return Postponed()  # a cancelled landing must not start an agent
-        self._state.update(has_requests=bool(self.requests) or self._is_declined)
-        headline = f"The pull request {self._pull_request.url} needs changes: {self._reasons(problems)}."
-        record = visit.record_for_agent(*keys, *self.requests)
-        why, has_failed = "\n\n".join([headline, *details]), CI in problems or CHECK in problems
-        return NeedsChanges(why, Cause.PULL_REQUEST, self._head, record, has_failed)
-
-    def _ask(self, problems: Mapping[str, str]) -> Outcome:
-        if self._question is None:
-            self._question = self._hand_over(problems)
-        self._state.question_id = self._question.question_id
-        return self._visit.wait(Awaited.ANSWER)
-
-    def _hand_over(self, problems: Mapping[str, str]) -> Question:
-        visit, candidate, pull_request = self._visit, self._visit.candidate, self._pull_request
-        rounds = candidate.causes.count(Cause.PULL_REQUEST)
-        is_spent = rounds >= visit.services.rules.rounds and (self.requests or not self._state.is_unchanged)
-        why = f"has had {rounds} round{'' if rounds == 1 else 's'}" if is_spent else "has changed nothing"
-        situation = f"needs a person: {self._reasons(problems)}, and the agent {why}."
-        reply = summary_of(str(candidate.output.get("answer") or "")) if self._state.is_unchanged else ""
-        paragraphs = [
-            f"This pull request {situation}",
-            *(["The agent's reply:", "\n".join(f"> {line}" for line in reply.splitlines())] if reply else []),
-            "Fix, merge or close it, or answer Tessera's question: `tessera questions list --open`",
-        ]
-        task_id = candidate.task.task_id
-        texts.comment_once(visit.forge, pull_request.number, "handover", task_id, "\n\n".join(paragraphs))
-        self._state.handle(*self._approvals)  # only a later approval counts as a reaction
-        visit.save()
-        question = (
-            f"The pull request {pull_request.url} {situation} Fix, merge or close it there. Or answer"
-            f' "{RETRY}" to send it back once more, or "{ACCEPT}" to leave it as it is.'
-        )
-        asked = visit.context.ask(question, answer_schema=ANSWER_SCHEMA)
-        visit.services.say(f"{blockers.NEEDS_ANSWER}: {candidate.title}: {question}")
-        return asked
+    def _obstacle(self, problems: Sequence[Problem]) -> str:
+        """Return a clause that says why the agent does not deal with the pull request."""
+        if not self._feedback.requests and not any(each.kind for each in problems):
+            return ""
+        if self._state.is_unchanged and not self._feedback.requests:
+            return ", and the agent has changed nothing"
+        return f", and the agent has had {self._rounds} round{'' if self._rounds == 1 else 's'}, the limit"

@@ -1,36 +1,40 @@
 """Merge a task's branch by opening a pull request and following it until it is merged or closed.
 
-Each time the merge task runs, it reads the pull request's state and performs the next missing step. A crash
+Each time the merge task runs, it observes the forge and performs the action that `reconcile` chooses. A crash
 or a lost response therefore neither repeats nor skips a step.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from contextlib import suppress
 
-import msgspec
+from msgspec.structs import replace
 
-from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeUnavailable, PullRequest
+from tessera.swarm.forges.model import (
+    Comment,
+    Forge,
+    ForgeError,
+    ForgeNotFound,
+    ForgeUnavailable,
+    PullRequest,
+)
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.pipeline import Candidate, Stage
-from tessera.swarm.lifecycle import delivery
+from tessera.swarm.lifecycle import delivery, origin, tasks
 from tessera.swarm.lifecycle.outcomes import Landed, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.pull_request_state import Awaited
-from tessera.swarm.pull_requests import activity, feedback, merging, publishing, reviewing, rounds, texts
-from tessera.swarm.pull_requests.activity import Activity
+from tessera.swarm.pull_requests import activity, merging, publishing, reviewing, rounds, texts
 from tessera.swarm.pull_requests.branch import Branches, describe_conflicts
+from tessera.swarm.pull_requests.ci import Problem
+from tessera.swarm.pull_requests.reconcile import Action, Do, Situation, next_action
 from tessera.swarm.pull_requests.visit import Services, Visit
 from tessera.swarm.review import approvals
 from tessera.swarm.spec import WorkerSpec
-
-CI_WAIT_US: Final = 600 * SECOND_US  # for the other jobs after one has failed, and for the first job
-CI_START_US: Final = 30 * SECOND_US  # after this, the status says that no job has started
 
 
 class PullRequestTarget:
@@ -74,7 +78,7 @@ class PullRequestTarget:
             if not self._is_unavailable:
                 self._services.say(f"waiting for the forge: {error}")
             self._is_unavailable = True
-            visit.state.waiting_for = Awaited.FORGE
+            visit.state.waiting_for, visit.state.detail = Awaited.FORGE, ""
             visit.save()
             return Postponed(error.retry_seconds)
         except (Blocked, ForgeError) as error:
@@ -92,125 +96,117 @@ class PullRequestTarget:
         return outcome
 
     def _step(self, visit: Visit) -> Outcome:
-        pull_request = _find(visit)
+        seen = _observe(visit)
+        if (action := next_action(seen)).do is not Do.PUBLISH:
+            return self._perform(visit, seen, action)
         if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
-            return _ended(visit, pull_request) or publishing.withdraw(visit)
-        if outcome := _ended(visit, pull_request) or reviewing.hold(visit, self._review, pull_request):
+            return publishing.withdraw(visit)
+        if outcome := reviewing.hold(visit, self._review, seen.pull_request):
             return outcome
-        if pull_request is not None and approvals.of(visit.candidate):  # the review may have taken long
-            pull_request = _find(visit)
-            if outcome := _ended(visit, pull_request):
-                return outcome
+        if approvals.of(visit.candidate):  # the review may have taken long
+            seen = _observe(visit)
+            if (action := next_action(seen)).do is not Do.PUBLISH:
+                return self._perform(visit, seen, action)
         if not visit.state.is_pushed:
-            if (outcome := publishing.push(visit)) is not None:
-                return outcome
-            if pull_request is not None:  # it may have been merged or closed meanwhile
-                return self._step(visit)
-        pull_request = publishing.describe(visit, pull_request)
-        return self._react(visit, pull_request)
+            # The check may have taken long too.
+            return publishing.push(visit) or self._step(visit)
+        return self._follow(visit, replace(seen, pull_request=publishing.describe(visit, seen.pull_request)))
 
-    def _react(self, visit: Visit, pull_request: PullRequest) -> Outcome:
-        state, repository, head = visit.state, self._services.repository, pull_request.head
-        if pull_request.into != repository.target:
-            advice = f"Change its base back to {repository.target}, or close it."
-            problem = f"the base branch of {pull_request.url} was changed to {pull_request.into}"
-            raise Blocked(Kind.REMOTE, f"{problem}. {advice}")
-        is_known = head == state.record.head and repository.clone.import_commit(head)
+    def _follow(self, visit: Visit, seen: Situation) -> Outcome:
+        """Respond to the CI results and the feedback on a pull request that has the agent's work."""
+        assert seen.pull_request is not None
+        state, pull_request, head = visit.state, seen.pull_request, seen.pull_request.head
+        is_known = head == state.record.head and self._services.repository.clone.import_commit(head)
         if not is_known and visit.branches.fetch(pull_request.branch) != head:
-            state.waiting_for = Awaited.CI  # the forge has not noticed the latest push yet
+            state.waiting_for, state.detail = Awaited.CI, ""  # the forge has not noticed the latest push yet
             return Postponed(activity.pause_seconds(visit.now_us - state.head_at, 1.0))
-        state.is_shown, state.is_unchanged = True, state.is_unchanged and head == state.record.head
+        state.is_unchanged = state.is_unchanged and head == state.record.head
+        observed = visit.read(pull_request)
+        if not state.is_shown:
+            publishing.report_round(visit, observed)
+        state.is_shown = True
         visit.set_head(head)
-        seen = activity.read(visit.forge, pull_request)
-        if seen.fingerprint != state.fingerprint:
-            state.fingerprint, state.changed_at, state.refusals = seen.fingerprint, visit.now_us, 0
-        visit.state.handle(*_cancellations(visit, seen.comments))
+        state.handle(*_cancellations(visit, observed.comments))
         state.tip = visit.branches.tip()
         conflicts = visit.branches.conflicts(head, state.tip)
         state.has_conflict = bool(conflicts)
-        problems = {rounds.CONFLICT: describe_conflicts(repository.target, conflicts)} if conflicts else {}
-        current = rounds.Round(visit, seen)
-        state.failed_at = (state.failed_at or visit.now_us) if seen.checks_in("failed") else 0
-        if state.failed_at:
-            is_early = visit.now_us < state.failed_at + CI_WAIT_US and not (problems or current.requests)
-            if is_early and seen.checks_in("pending") and state.question_id is None:
-                return visit.wait(Awaited.CI, state.failed_at + CI_WAIT_US)
-            problems[rounds.CI] = ""
-        if (outcome := current.decide(problems)) is not None:
-            return outcome
-        outcome = self._advance(visit, seen, current)
-        if state.waiting_for is not Awaited.ANSWER and isinstance(outcome, Postponed | Landed):
-            current.withdraw_question()
-        return outcome
+        details = describe_conflicts(seen.target, conflicts)
+        problems = [Problem(rounds.CONFLICT, rounds.CONFLICT, details)] if conflicts else []
+        current = rounds.Round(visit, observed)
+        action = next_action(replace(seen, progress=current.progress(problems)))
+        if action.do is Do.MERGE:
+            if not isinstance(result := self._merger.merge(visit, observed, action), str):
+                current.withdraw_question()
+                return result
+            problems.append(Problem(rounds.CHECK, rounds.CHECK, result))
+            action = next_action(replace(seen, progress=current.progress(problems)))
+        if action.do is Do.SEND_BACK:
+            return current.send_back(action.problems)
+        if action.do is Do.ASK:
+            return current.ask(action.problems)
+        current.withdraw_question()
+        return self._perform(visit, seen, action)
 
-    def _advance(self, visit: Visit, seen: Activity, current: rounds.Round) -> Outcome:
-        """Merge the pull request if CI and reviews allow it, and otherwise wait.
-
-        The caller has already dealt with all feedback. If `merge` is off under `[forge.pull_requests]`, wait
-        for a person to merge.
-        """
-        state, rules, pull_request = visit.state, self._services.rules, seen.pull_request
-        if seen.checks_in("pending"):
-            return visit.wait(Awaited.CI)
-        if rules.ci and not seen.checks:
-            limit_us = state.head_at + (CI_START_US if rules.merge else CI_WAIT_US)
-            if visit.now_us < limit_us:
-                return visit.wait(Awaited.CI, limit_us)
-            if rules.merge:
-                return visit.wait(Awaited.CI_START)
-        verdicts = {review.verdict for review in feedback.verdicts(visit.forge, seen.reviews)}
-        if pull_request.is_draft or "changes_requested" in verdicts:
-            return visit.wait(Awaited.REVIEW)
-        is_approved = feedback.approvals(visit.forge, seen.reviews, pull_request.head)
-        awaited = Awaited.MERGE if is_approved else Awaited.REVIEW
-        if not rules.merge:
-            return visit.wait(awaited)
-        registered_at_us = state.head_at + int(self._services.settings.poll_seconds * SECOND_US)
-        if rules.ci and visit.now_us < registered_at_us:  # a fast job can end before a slow one is listed
-            return visit.wait(Awaited.CI, registered_at_us)
-        result = self._merger.merge(visit, pull_request, awaited)
-        if isinstance(result, str):
-            return current.decide({rounds.CHECK: result}) or Postponed()
-        if result is not None:
-            return result
-        merged = visit.forge.pull_request(pull_request.number)
-        return merging.conclude(visit, merged) if merged.state == "merged" else Postponed(1)
+    def _perform(self, visit: Visit, seen: Situation, action: Action) -> Outcome:
+        """Perform an action that does not depend on feedback."""
+        pull_request, branch = seen.pull_request, visit.candidate.work.branch
+        match action.do:
+            case Do.RECORD_MERGE if pull_request:
+                return merging.conclude(visit, pull_request)
+            case Do.REOPEN if pull_request:
+                visit.forge.reopen_pull_request(pull_request.number)
+                visit.state.handle(*_cancellations(visit, visit.forge.comments(pull_request.number)))
+                return self._step(visit)
+            case Do.CLOSE:
+                return publishing.close(
+                    visit, Refused(branch, action.text), f"Closed, because {action.text}."
+                )
+            case Do.END:
+                return Refused(branch, action.text)
+            case Do.BLOCK:
+                raise Blocked(Kind.REMOTE, action.text)
+        until_us = None if action.within_us is None else visit.now_us + action.within_us
+        return visit.wait(action.awaited, until_us, action.text)
 
 
-def _ended(visit: Visit, pull_request: PullRequest | None) -> Outcome | None:
-    """Return the final outcome if `pull_request` was merged or closed, and otherwise None."""
-    if pull_request is not None and pull_request.state == "merged":
-        return merging.conclude(visit, pull_request)
-    if pull_request is not None and pull_request.state == "closed":
-        return Refused(
-            visit.candidate.work.branch, f"a person has closed {pull_request.url} without merging it"
-        )
-    return None
+def _observe(visit: Visit) -> Situation:
+    """Read the state of the task's issue and pull request."""
+    task, pull_request = visit.candidate.task, _find(visit)
+    is_from_issue = origin.origin_in(task.brief) is not None
+    is_closed = pull_request is not None and pull_request.state == "closed"
+    comments = visit.forge.comments(pull_request.number) if pull_request and is_closed else []
+    return Situation(
+        task="running",
+        target=visit.services.repository.target,
+        pull_request=pull_request,
+        replaced_by=origin.replacement_of(visit.context.store, task.task_id) if is_from_issue else None,
+        is_issue_withdrawn=_is_issue_withdrawn(visit),
+        was_closed_for_cancellation=bool(_cancellations(visit, comments)),
+    )
+
+
+def _is_issue_withdrawn(visit: Visit) -> bool:
+    """Return True if the task's issue is closed or lacks the label, unless a person has overruled that."""
+    task, settings = visit.candidate.task, visit.services.settings.issues
+    if settings is None or (source := origin.origin_in(task.brief)) is None:
+        return False
+    with suppress(ForgeNotFound):
+        if origin.is_wanted(visit.forge.issue(source.number), settings.label):
+            return False
+    store = visit.context.store
+    return not origin.withdrawn_at(store, (each.task_id for each in tasks.lineage_of(store, task)))
 
 
 def _find(visit: Visit) -> PullRequest | None:
-    """Return the task's pull request, or None if it has none yet.
-
-    As a side effect, reopen the pull request if Tessera closed it for a cancelled task that has since been
-    retried.
-    """
+    """Return the task's pull request, or None if it has none yet."""
     forge, record, lease = visit.forge, visit.state.record, visit.context.lease
     if record.number is not None:
-        pull_request = forge.pull_request(record.number)
-    elif visit.is_first and visit.context.store.task(lease.task_id).requeued_from is None:
+        return forge.pull_request(record.number)
+    if visit.is_first and visit.context.store.task(lease.task_id).requeued_from is None:
         return None  # the checkpoint is written before the first push
-    elif found := forge.find_pull_request(record.branch, visit.services.repository.target):
+    if found := forge.find_pull_request(record.branch, visit.services.repository.target):
         visit.state.update(number=found.number, url=found.url)
-        pull_request = found
-    else:
-        return None
-    if pull_request.state == "closed" and (
-        keys := _cancellations(visit, forge.comments(pull_request.number))
-    ):
-        forge.reopen_pull_request(pull_request.number)
-        visit.state.handle(*keys)
-        return msgspec.structs.replace(pull_request, state="open")
-    return pull_request
+    return found
 
 
 def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:

@@ -1,6 +1,6 @@
 """Write a pull request's description and comments.
 
-Text from agents is escaped so that it cannot close issues or mention users.
+Text from agents is escaped so that it cannot close issues, mention users or change the page around it.
 """
 
 from __future__ import annotations
@@ -8,12 +8,18 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
+from markdown_it import MarkdownIt
+
+from tessera.core.redaction import MARK
 from tessera.swarm.forges.model import Comment, Forge
 from tessera.swarm.transcript import recording
 
 CANCELLED: Final = "cancelled"  # starts the key of the comment with which Tessera closes a pull request
+ANSWERED: Final = "answered"  # likewise, of the comment that acknowledges an answer
+REASON_CHARS_MAX: Final = 600
 _MARKER: Final = "<!-- tessera:"
 _JOINER: Final = "\N{WORD JOINER}"  # invisible
 _ACTION: Final = re.compile(
@@ -22,6 +28,8 @@ _ACTION: Final = re.compile(
     re.IGNORECASE,
 )
 _MENTION: Final = re.compile(r"(?<![A-Za-z0-9])(@|&#0*64;|&#x0*40;|&commat;)(?=\w)", re.IGNORECASE)
+_MARKUP: Final = re.compile(r"(<(?=[A-Za-z/!?])|!(?=\[))")  # begins raw HTML or an image
+_ASSIGNED_SECRET: Final = re.compile(r"((?:password|passwd|secret|token|key)\w{0,20}=)\S+", re.IGNORECASE)
 _SECTION: Final = re.compile(rf"{_MARKER}begin (\w+) -->(.*?){_MARKER}end -->", re.DOTALL)
 
 
@@ -33,19 +41,29 @@ def without_actions(text: str) -> str:
 def inert(text: str) -> str:
     """Sanitize `text` for posting on a forge.
 
-    Known secrets are redacted. The result cannot mention users, hide text in HTML comments or close issues
-    with a phrase such as "Fixes #1".
+    Known secrets are redacted. The result cannot mention users, contain HTML or images, leave a code block
+    open, or close issues with a phrase such as "Fixes #1".
     """
-    text = recording.current().redact(text)
-    return _MENTION.sub(rf"\1{_JOINER}", without_actions(text)).replace("<!--", f"<{_JOINER}!--")
+    text = _MENTION.sub(rf"\1{_JOINER}", without_actions(recording.current().redact(text)))
+    text = _MARKUP.sub(rf"\1{_JOINER}", text)
+    last = MarkdownIt().parse(f"{text}\n\nend")[-1]
+    return f"{text}\n{last.markup}" if last.type == "fence" else text
+
+
+def quotation(text: str, chars_max: int = REASON_CHARS_MAX) -> str:
+    """Return a block quote of an error or an agent's words, without secrets and with a long middle cut."""
+    text = _ASSIGNED_SECRET.sub(rf"\1{MARK}", recording.current().redact(text.strip()))
+    text = re.sub(rf"(?<![\w/]){re.escape(str(Path.home()))}(?=/\w|/\.)", "~", text)
+    if len(text) > chars_max:
+        text = f"{text[: chars_max // 2]}\n…\n{text[-chars_max // 2 :]}"
+    return "\n".join(f"> {line}" for line in text.splitlines())
 
 
 def description(summary: str, issue: str | None, facts: Sequence[str]) -> str:
     """Return Tessera's section of a pull request description. `issue` is a reference like "#12"."""
-    # The issue comes first, because the summary may leave a code block open.
     paragraphs = [f"Closes {issue}" if issue else "", inert(summary), inert(" · ".join(facts))]
     text = "\n\n".join(filter(None, paragraphs))
-    return f"{_MARKER}begin {_digest(text)} -->\n\n{text}\n\n{_MARKER}end -->"
+    return f"{_MARKER}begin {digest(text)} -->\n\n{text}\n\n{_MARKER}end -->"
 
 
 def updated(body: str, section: str) -> str:
@@ -54,7 +72,7 @@ def updated(body: str, section: str) -> str:
     Return `body` unchanged if a person has edited or removed that section.
     """
     match = _SECTION.search(body)
-    if match is None or match[1] != _digest(match[2]) or section.startswith(f"{_MARKER}begin {match[1]} "):
+    if match is None or match[1] != digest(match[2]) or section.startswith(f"{_MARKER}begin {match[1]} "):
         return body
     return body[: match.start()] + section + body[match.end() :]
 
@@ -67,22 +85,33 @@ def is_own(comment: Comment) -> bool:
     return comment.body.startswith(_MARKER)
 
 
-def own_comments(forge: Forge, comments: Sequence[Comment], key: str) -> list[Comment]:
-    """Return the comments that Tessera posted with the tag `key`, such as "cancelled".
+def own_comments(forge: Forge, comments: Sequence[Comment], key: str, subject: str = "") -> list[Comment]:
+    """Return the comments that Tessera posted with the tag `key`, and about `subject` if it is given.
 
     The tag is in an invisible HTML comment. Only comments from Tessera's own account or a trusted account
     count.
     """
-    marked = [each for each in comments if each.body.startswith(f"{_MARKER}{key} ")]
-    return [each for each in marked if each.author == forge.login() or forge.is_trusted(each.author)]
+    start = f"{_MARKER}{key} {digest(subject) if subject else ''}"
+    marked = [each for each in comments if each.body.startswith(start)]
+    return [each for each in marked if forge.is_own_account(each.author) or forge.is_trusted(each.author)]
 
 
-def comment_once(forge: Forge, number: int, key: str, task_id: str, text: str) -> None:
-    """Comment on a pull request, unless a comment tagged with `key` and `task_id` already exists."""
-    key = f"{key} {_digest(task_id)}"
-    if not own_comments(forge, forge.comments(number), key):
-        forge.add_comment(number, f"{_MARKER}{key} -->\n\n{inert(text)}")
+def answer_ids(forge: Forge, comments: Sequence[Comment]) -> set[int]:
+    """Return the ids of the comments that Tessera has taken as answers to its questions."""
+    markers = (each.body.partition("-->")[0].split() for each in own_comments(forge, comments, ANSWERED))
+    return {int(word) for marker in markers for word in marker[3:] if word.isdecimal()}
 
 
-def _digest(text: str) -> str:
+def comment_once(forge: Forge, number: int, key: str, subject: str, text: str, *ids: int) -> None:
+    """Comment on an issue or a pull request, unless a comment with this `key` and `subject` exists.
+
+    `ids` are the comments to which this one responds.
+    """
+    if not own_comments(forge, forge.comments(number), key, subject):
+        tag = " ".join([key, digest(subject), *map(str, ids)])
+        forge.add_comment(number, f"{_MARKER}{tag} -->\n\n{inert(text)}")
+
+
+def digest(text: str) -> str:
+    """Return a short hash of `text` that ignores differences in white space."""
     return hashlib.sha256(" ".join(text.split()).encode(errors="replace")).hexdigest()[:12]

@@ -16,10 +16,11 @@ import msgspec
 
 from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
+from tessera.core.safe_text import shortened
 from tessera.core.timestamps import instant_us
 from tessera.library.admin_check import is_admin
 from tessera.swarm import blockers, config
-from tessera.swarm.forges.model import Forge
+from tessera.swarm.forges.model import Forge, PullRequest
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.landing.pipeline import Candidate
@@ -29,6 +30,7 @@ from tessera.swarm.lifecycle.outcomes import Checked, Postponed
 from tessera.swarm.lifecycle.pull_request_state import Awaited, State
 from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.pull_requests import activity
+from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.branch import Branches
 from tessera.user_tasks.stored import BRANCH_PREFIX, Record
 
@@ -36,6 +38,8 @@ NAME_CHARS_MAX: Final = 60
 # If a watcher wakes the landing, its own delay is only a fallback. It equals the time for which it was idle.
 WATCHED_SECONDS_MIN: Final = 600.0
 WATCHED_SECONDS_MAX: Final = 6 * 3_600.0
+DETAIL_CHARS_MAX: Final = 400
+RESTARTS: Final = (Cause.REDO, Cause.TAKE_OVER)  # after these, the earlier pull request is merged or closed
 
 
 @dataclass(frozen=True)
@@ -65,7 +69,11 @@ class Visit:
         self.is_first = saved is None and self.earlier is None
         # The checkpoint is small, so it lists only what this landing has handled.
         record = self.earlier or Record(saved.record.branch if saved else _branch_name(candidate))
-        self.state = saved or State(msgspec.structs.replace(record, handled=(), sources=()))
+        self.is_resumed = candidate.causes[-1:] == (Cause.RESUMED,)
+        self.state = saved or State(
+            msgspec.structs.replace(record, handled=(), sources=()),
+            is_unchanged=self.is_resumed and record.has_requests,
+        )
 
     @property
     def handled(self) -> set[str]:
@@ -109,6 +117,13 @@ class Visit:
             self.state.update(head=head)
             self.state.head_at, self.state.failed_at = self.now_us, 0
 
+    def read(self, pull_request: PullRequest) -> Activity:
+        """Read the activity on the pull request, and note when it last changed."""
+        seen, saved = activity.read(self.forge, pull_request, self.state), self.state
+        if seen.fingerprint != saved.fingerprint:
+            saved.fingerprint, saved.changed_at, saved.refusals = seen.fingerprint, self.now_us, 0
+        return seen
+
     def check(self, commit: str, tip: str) -> str | None:
         """Run the `[landing]` check command on `commit`, on this machine rather than in CI.
 
@@ -122,19 +137,21 @@ class Visit:
             self.state.checked = Checked(command[: state.COMMAND_CHARS_MAX], commit, tree=tree)
         return why
 
-    def wait(self, awaited: Awaited, until_us: int | None = None) -> Postponed:
+    def wait(self, awaited: Awaited, until_us: int | None = None, detail: str = "") -> Postponed:
         """Return a `Postponed` that delays the merge task while it waits for `awaited`.
 
         The task runs again when the pull request changes, and no later than `until_us`.
         """
         saved, poll_seconds = self.state, self.services.settings.poll_seconds
         blockers.resolve(self.context)
-        if awaited is not saved.waiting_for:
-            saved.waiting_for = awaited
+        before = saved.waiting_for, saved.detail
+        saved.waiting_for, saved.detail = awaited, shortened(detail, DETAIL_CHARS_MAX)
+        if before != (awaited, saved.detail):
             self.services.say(f"{self.candidate.title}: {saved.link}")
         idle_us = self.now_us - saved.changed_at
         seconds = activity.pause_seconds(idle_us, poll_seconds)
-        if is_admin(self.context.store):  # the watcher needs such a key to end the delay
+        # The watcher needs an admin key to end the delay, and does not read issues.
+        if awaited is not Awaited.ISSUE and is_admin(self.context.store):
             seconds = max(seconds, WATCHED_SECONDS_MIN, min(idle_us / SECOND_US, WATCHED_SECONDS_MAX))
         return Postponed(seconds if until_us is None else min(seconds, (until_us - self.now_us) / SECOND_US))
 
@@ -147,7 +164,6 @@ def _branch_name(candidate: Candidate) -> str:
     task_id, created_at = tasks.attempts_of(candidate.task)[0], candidate.task.created_at
     with suppress(NotFound):
         created_at = candidate.context.store.task(task_id).created_at
-    # After a person has restarted the task, its earlier pull request is merged or closed.
-    restarts = "".join(cause for cause in candidate.causes if cause in (Cause.REDO, Cause.TAKE_OVER))
+    restarts = "".join(cause for cause in candidate.causes if cause in RESTARTS)
     suffix = hashlib.sha256(f"{task_id} {created_at}{restarts}".encode()).hexdigest()[:8]
     return f"{BRANCH_PREFIX}{name_of(task_id)[:NAME_CHARS_MAX]}-{suffix}"

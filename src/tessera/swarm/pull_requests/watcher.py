@@ -1,7 +1,7 @@
 """Watch open pull requests for changes.
 
 Each pull request has a merge task, which rechecks it on a timer. The watcher only wakes that task sooner when
-something changes. It also closes the pull requests of cancelled tasks.
+something changes. The pull requests of tasks that have stopped are left to `stopped`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
@@ -24,9 +23,10 @@ from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import pull_request_state as state
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.lifecycle.listing import find_all, tasks_in
+from tessera.swarm.lifecycle.listing import tasks_in
 from tessera.swarm.lifecycle.pull_request_state import Awaited, State
-from tessera.swarm.pull_requests import activity, texts
+from tessera.swarm.pull_requests import activity
+from tessera.swarm.pull_requests.stopped import StoppedTasks
 from tessera.swarm.spec import WorkerSpec
 from tessera.user_tasks.stored import BRANCH_PREFIX
 
@@ -57,13 +57,13 @@ class Watcher:
         self._runtime = runtime
         self._landings = [tasks.queue_for(queue) for queue in spec.queues]
         self._watched: dict[str, _Watched] = {}  # by the landing's id
-        self._cancelled: dict[str, str | None] = {}  # the branch of each cancelled task or landing
+        self._stopped = StoppedTasks(forge, store, spec.queues, self._poll_seconds, say, runtime)
 
-    def poll(self) -> None:
-        """Poll the open pull requests once.
+    def poll(self) -> list[PullRequest]:
+        """Poll the open pull requests once, and return those of Tessera.
 
-        If a pull request has changed, wake the task that is waiting to merge it. If its task was cancelled,
-        close the pull request. May raise `ForgeError` and the store's errors.
+        If a pull request has changed, wake the task that is waiting to merge it. May raise
+        `ForgeError` and the store's errors.
         """
         ready = [task for queue in self._landings for task in tasks_in(self._store, queue, "ready")]
         self._watched = {task.task_id: self._watch(task) for task in ready if task.not_before}
@@ -71,9 +71,8 @@ class Watcher:
         by_branch = {each.branch: each for each in listed if each.branch.startswith(BRANCH_PREFIX)}
         if self._may_wake:
             self._wake(by_branch)
-        followed = {each.state.record.branch for each in self._watched.values() if each.state}
-        if others := {branch: each for branch, each in by_branch.items() if branch not in followed}:
-            self._close_cancelled(others)
+        self._stopped.poll(by_branch)
+        return [*by_branch.values()]
 
     @cached_property
     def _may_wake(self) -> bool:
@@ -101,7 +100,7 @@ class Watcher:
         }
         for task_id, watched, saved in waiting:
             pull_request = by_branch.get(saved.record.branch)
-            if saved.waiting_for not in (None, Awaited.FORGE) and (
+            if saved.waiting_for not in (None, Awaited.FORGE, Awaited.ISSUE) and (
                 pull_request is None
                 or (saved.question_id is not None and saved.question_id not in unanswered)
                 or self._has_activity(watched, saved, pull_request)
@@ -123,7 +122,7 @@ class Watcher:
         if pull_request.updated_at == watched.updated_at and now_us < watched.read_at_us:
             return False
         try:
-            fingerprint = activity.read(self._forge, pull_request).fingerprint
+            fingerprint = activity.read(self._forge, pull_request, saved).fingerprint
         except ForgeNotFound:
             return True
         pause = activity.pause_seconds(now_us - saved.changed_at, self._poll_seconds)
@@ -146,32 +145,4 @@ class Watcher:
         remote = self._repository.remote
         with suppress(GitError, GitKilled):  # the landings report an unreachable remote
             return remote.fetch(self._repository.target) if remote else None
-        return None
-
-    def _close_cancelled(self, by_branch: Mapping[str, PullRequest]) -> None:
-        store = self._store
-        found = [
-            *(task for queue in self._landings for task in find_all(store, queue, state="cancelled")),
-            *(
-                task
-                for queue in self._spec.queues
-                for task in find_all(store, queue, state="cancelled", text=BRANCH_PREFIX)
-            ),
-        ]
-        self._cancelled = {
-            task.task_id: self._branch_of(task.task_id) for task in found if task.requeued_as is None
-        }
-        for task_id, branch in self._cancelled.items():
-            if branch is not None and (pull_request := by_branch.get(branch)):
-                text = f"The task was cancelled. To continue it and reopen this: `tessera retry {task_id}`"
-                texts.comment_once(self._forge, pull_request.number, texts.CANCELLED, task_id, text)
-                self._forge.close_pull_request(pull_request.number)
-                self._say(f"closed the pull request of a cancelled task: {pull_request.url}")
-
-    def _branch_of(self, task_id: str) -> str | None:
-        if task_id in self._cancelled:
-            return self._cancelled[task_id]
-        with suppress(NotFound):
-            record = state.record_of(self._store, self._store.task(task_id))
-            return record.branch if record else None
         return None

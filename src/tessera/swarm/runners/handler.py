@@ -160,6 +160,8 @@ class TaskHandler(ABC):
                 f" {returned.task} --done",
                 input_schema={"enum": ["land"]},
             )
+        if returned and returned.cause == Cause.RESUMED:
+            return await asyncio.to_thread(results.resubmit, context, returned)
         previous = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
         news = [] if previous is None else previous.take_answers(lease)
         if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):

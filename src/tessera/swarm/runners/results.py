@@ -21,7 +21,17 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle import delivery, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import origin_in
-from tessera.swarm.lifecycle.work import Work, fitted, output_for, shortened_answer, split_brief, title_of
+from tessera.swarm.lifecycle.work import (
+    Returned,
+    Work,
+    fitted,
+    output_for,
+    shortened_answer,
+    split_brief,
+    stored_output,
+    title_of,
+    work_in,
+)
 from tessera.swarm.runners import commit_check, commit_message
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
@@ -127,6 +137,18 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     return output_for(
         git, work, finished.answer, recording.of(context).redact if repository.landing.gates else str
     )
+
+
+def resubmit(context: Context, returned: Returned) -> dict[str, Any]:
+    """Enqueue another landing for the latest work of an earlier round, and return that work's output."""
+    store, lease = context.store, context.lease
+    earlier = reversed(landing_tasks.lineage_of(store, store.task(lease.task_id)))
+    outputs = filter(work_in, (stored_output(store, task.task_id) for task in earlier))
+    title = title_of(context.handover.title, lease.brief) or lease.task_id
+    locks = commit_check.alone_of(store, lease.task_id)
+    landing_tasks.enqueue_landing(store, lease.queue, lease.task_id, title, locks)
+    work = {name: getattr(returned, name) for name in Work.__struct_fields__}
+    return next(outputs, None) or {"answer": returned.summary, **work}
 
 
 def _new_ignored_files(worktree: Worktree) -> list[str]:

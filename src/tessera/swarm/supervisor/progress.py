@@ -166,6 +166,8 @@ def _occasion(lease: Lease, *, is_agent: bool, has_run: bool) -> str:
         return f" (retry {lease.failures})"
     if (returned := split_brief(lease.brief)[1]) and returned.cause in (Cause.TAKE_OVER, Cause.HAND_BACK):
         return " (taken over by a person)"
+    if returned and returned.cause == Cause.RESUMED:
+        return " (its pull request was reopened or merged)"
     if has_run:
         return " (resumed)" if is_agent else " (restarted)"
     return " (sent back)" if landing_tasks.original_id(lease.task_id) != lease.task_id else ""

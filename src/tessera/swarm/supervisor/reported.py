@@ -5,22 +5,19 @@ These details cost extra queries per task, so the frequently polled `task_status
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from tessera.core.errors import NotFound
-from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import Status, UserTask
-from tessera.swarm.issues.tasks import id_of, latest_id
+from tessera.swarm.issues.tasks import is_withdrawn
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.origin import generation_of
 from tessera.swarm.lifecycle.pull_request_state import link_of
-from tessera.user_tasks.names import WITHDRAWN
 
-_ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
 _STOPPED: Final = (Status.FAILED, Status.CANCELLED, Status.DISMISSED)
 
 
@@ -31,36 +28,19 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     a newer task, the old task is reported as `REPLACED` instead.
     """
     tasks = task_status.of_queue(store, queue)
-    newest = dict(sorted(filter(None, map(_issue_and_generation, tasks))))
+    newest = dict(sorted(filter(None, (generation_of(task.task_ids[0]) for task in tasks))))
     return [_detailed(store, task, newest) for task in tasks]
 
 
 def _detailed(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:
     with suppress(NotFound):  # retention has just removed it
-        if task.status in _STOPPED and _is_withdrawn(store, task):
-            issue = _issue_and_generation(task)
-            is_replaced = issue is not None and issue[1] < newest[issue[0]]
+        issue = generation_of(task.task_ids[0])
+        if issue and task.status in _STOPPED and is_withdrawn(store, task):
+            is_replaced = issue[1] < newest[issue[0]]
             return replace(task, status=Status.REPLACED if is_replaced else Status.CANCELLED, reason="")
         if _may_have_pull_request(task) and (link := link_of(store, store.task(task.last.task_id))):
             return replace(task, pull_request=link)
     return task
-
-
-def _issue_and_generation(task: UserTask) -> tuple[str, int] | None:
-    match = _ISSUE_TASK.fullmatch(id_of(task))
-    return (match[1], int(match[2] or 1)) if match else None
-
-
-def _is_withdrawn(store: Tessera, task: UserTask) -> bool:
-    """Return True if `task` came from an issue tracker, and the issue no longer needs work.
-
-    That means the issue was closed, or lost the label that assigns it to the swarm. Return False if the task
-    has been retried since.
-    """
-    return _issue_and_generation(task) is not None and any(
-        note.text == WITHDRAWN and note.created_at >= task.last.created_at
-        for note in store.notes(latest_id(task), limit=PAGE_MAX).notes
-    )
 
 
 def _may_have_pull_request(task: UserTask) -> bool:

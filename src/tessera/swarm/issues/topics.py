@@ -1,0 +1,126 @@
+"""Word a task's question or failure for the forge, and interpret the replies.
+
+Anybody who may push can reply there, so approvals are not offered: permissions, budgets, reviews and the
+findings of the gates are decided only in Tessera. Their text is not posted either.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from tessera.library import Tessera
+from tessera.mcp.held_tools import APPROVAL_PREFIX
+from tessera.queue.models import Question
+from tessera.swarm import blockers
+from tessera.swarm.blockers import Kind
+from tessera.swarm.dependencies import blocked
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.pull_requests import rounds, texts
+from tessera.swarm.pull_requests.addressing import PREFIX, RETRY, has_prefix, without_prefix, word_in
+from tessera.swarm.runners.ending import OPEN_SESSION
+from tessera.triage.models import FoundTask
+from tessera.user_tasks import acceptance, steering
+
+QUESTION_CHARS_MAX: Final = 4_000
+_APPROVAL: Final = "This task needs an approval that can only be given in Tessera: `tessera status` shows it."
+_RETRY: Final = f"`{PREFIX} {RETRY}` to try again, with advice for the agent after it if you have any"
+_TAKE_OVER: Final = {"enum": ["land"]}
+_QUOTATION: Final = re.compile(r"^ {0,3}>.*\n?", re.MULTILINE)
+_BOOLEANS: Final = {"yes": True, "no": False}
+
+
+@dataclass(frozen=True)
+class Topic:
+    """Something that a person should read, and may reply to.
+
+    Attributes:
+        hint: The response to a reply that does not settle the topic.
+        respond: Takes a reply and its author. Returns an acknowledgement, or None if the reply is no answer.
+    """
+
+    key: str
+    task_id: str
+    text: str
+    hint: str
+    respond: Callable[[str, str], str | None] | None = None
+    is_problem: bool = False
+
+
+def of_question(store: Tessera, asked: Question) -> Topic | None:
+    """Return the topic of an open question, or None if the forge should not show it."""
+    schema, kind = asked.answer_schema or {}, blockers.kind_of(asked)
+    topic = partial(Topic, asked.question_id, asked.task_id)
+    if kind is Kind.IDLE or schema in (rounds.ANSWER_SCHEMA, _TAKE_OVER):  # a merge task posts its own
+        return None
+    if kind not in (None, Kind.DEPENDENCY):
+        text = f"This task is blocked:\n\n{texts.quotation(blockers.description(asked)[1])}"
+        hint = "Tessera keeps trying, and continues as soon as the problem is fixed."
+        return topic(f"{text}\n\n{hint}", hint, is_problem=True)
+    is_acceptance = asked.kind == landing_tasks.KIND and acceptance.task_of(schema) is not None
+    is_approval = asked.question.startswith(APPROVAL_PREFIX) or OPEN_SESSION in asked.question
+    if is_approval or (asked.kind == landing_tasks.KIND and not is_acceptance):
+        return topic(_APPROVAL, _APPROVAL)
+    choices = [blocked.RUN] if kind else schema.get("enum") if isinstance(schema, dict) else None
+    if choices:
+        hint = f"Reply {' or '.join(f'`{PREFIX} {choice}`' for choice in choices)}"
+    else:
+        hint = "Reply here to answer" + (f", in JSON that fits `{_json(schema)}`" if schema else "")
+    hint += f", or {_RETRY}." if is_acceptance else "."
+
+    def respond(text: str, author: str) -> str | None:
+        if is_acceptance and (retried := _retry(store, asked.task_id, text, author)):
+            return retried
+        if not (answers := _answers_in(text, schema, choices)):
+            return None
+        store.answer(asked.question_id, answers[0], worker=author)
+        return "Thank you. The task has your answer."
+
+    question = texts.quotation(
+        asked.question, texts.REASON_CHARS_MAX if is_acceptance else QUESTION_CHARS_MAX
+    )
+    return topic(f"This task needs an answer:\n\n{question}\n\n{hint}", hint, respond)
+
+
+def of_failure(store: Tessera, task: FoundTask) -> Topic:
+    """Return the topic of a dead task or merge task."""
+    what = "The agent's work could not land" if task.kind == landing_tasks.KIND else "The task has failed"
+    hint = f"Reply {_RETRY}."
+    text = f"{what}:\n\n{texts.quotation(task.last_error or 'No reason was recorded.')}\n\n{hint}"
+    return Topic(task.task_id, task.task_id, text, hint, partial(_retry, store, task.task_id))
+
+
+def _retry(store: Tessera, task_id: str, text: str, author: str) -> str | None:
+    """Start a task again if `text` is that command, and return an acknowledgement."""
+    word, *advice = without_prefix(text).split(maxsplit=1) or [""]
+    if word_in(word.rstrip(":,")) != RETRY or (advice and not has_prefix(text)):
+        return None
+    if advice or store.task(task_id).state != "dead":
+        steering.redo(store, task_id, advice[0] if advice else "Try again.", author)
+    else:
+        store.requeue_tasks([task_id])
+    return "The task runs again."
+
+
+def _answers_in(text: str, schema: Any, choices: list[Any] | None) -> list[Any]:
+    """Return the answer that a reply stands for, or an empty list."""
+    own_words = without_prefix(_QUOTATION.sub("", text))
+    if choices:
+        return [each for each in choices if word_in(own_words) == word_in(str(each))]
+    kind = schema.get("type") if isinstance(schema, dict) else None
+    if kind == "boolean" and word_in(own_words) in _BOOLEANS:
+        return [_BOOLEANS[word_in(own_words)]]
+    if schema and kind != "string":
+        with suppress(msgspec.DecodeError):
+            return [msgspec.json.decode(own_words.strip("`").removeprefix("json"))]
+    return [own_words] if own_words else []
+
+
+def _json(document: Any) -> str:
+    return msgspec.json.encode(document).decode()
