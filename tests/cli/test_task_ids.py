@@ -83,4 +83,5 @@ def test_an_exact_id_costs_no_extra_request(cli: Cli, monkeypatch: pytest.Monkey
     cli("cancel", "report", "not needed")
     cli("retry", "report")
 
-    assert operations == ["task", "cancel", "requeue_tasks", "questions"]  # the last finds blocked tasks
+    # `queues` finds swarms whose issues may have newer tasks, and `questions` finds blocked tasks.
+    assert operations == ["task", "cancel", "queues", "requeue_tasks", "questions"]

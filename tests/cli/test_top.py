@@ -25,7 +25,7 @@ from tessera.wake.terminal_screen import Display
 from tessera.worker import Context, Release, Worker
 from tests.cli.conftest import TIMEOUT_SECONDS
 from tests.service.running import serving
-from tests.support.reviews import COMMIT, park_for_review
+from tests.support.reviews import COMMIT, SECOND_ROUND, park_for_review
 
 
 class Terminal:
@@ -280,12 +280,14 @@ def test_yes_and_no_follow_the_answer_schema(
 
 def test_a_review_is_read_commented_on_and_decided(store: Tessera, url: str, start_top) -> None:
     """The diff scrolls in a small terminal, and a line comment is sent with the verdict."""
-    question_id = park_for_review(store, "code", "fix")
+    question_id = park_for_review(store, "code", "fix", **SECOND_ROUND)
     terminal = start_top(url)
     terminal.until("Needs review: Fix the parser", "Enter review")
     terminal.resize(60, 12)
 
     terminal.press("\r")
+    terminal.until("The task:", "whole diff", without="This diff is truncated")
+    terminal.press("w")
     terminal.until("Review of 5d1c0e7b9a3f", "This diff is truncated", without="lines[0]")
     terminal.press("njjj")
     terminal.until(">    11       -    header = lines[0]", "\\u202e\\x1b[2K", "c comment")

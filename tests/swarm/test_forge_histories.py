@@ -10,7 +10,6 @@ from contextlib import closing, suppress
 import pytest
 
 from tessera.swarm.forges.model import ForgeUnavailable
-from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.supervisor import reported
 from tests.forges.fixtures import *  # noqa: F403
 from tests.forges.proxy import LossyProxy
@@ -131,14 +130,12 @@ class History(ForgeSwarm):
     def verify(self):
         """Assert that the store agrees with the forge, and that Tessera merged only what was checked."""
         team, tasks = self.team, reported.of_queue(self.store, QUEUE)
-        links = ((link_of(self.store, self.store.task(task.last.task_id)), task) for task in tasks)
-        statuses = {link.number: task.status for link, task in links if link}
+        statuses = {task.task_ids[0]: task.status for task in tasks}
         team.fetch()
         for pull in team.pulls():
             expected = {"open": ("waiting",), "closed": ("failed", "cancelled", "replaced")}[pull["state"]]
-            assert statuses[pull["number"]] in (("landed",) if pull["merged_at"] else expected), pull[
-                "number"
-            ]
+            status = statuses[re.search(r"project\d+-issue-[\d.]*\d", pull["body"])[0]]
+            assert status in (("landed",) if pull["merged_at"] else expected), pull["number"]
             if pull["merged_at"] and team.pull(pull["number"])["merged_by"]["login"] == "bot":
                 assert pull["head"]["sha"] in self.green
                 assert (
@@ -155,7 +152,7 @@ def issue_of(pull):
     return int(re.findall(r"^Closes #(\d+)", pull["body"], re.MULTILINE)[0])
 
 
-@cases("seed", *range(1, 41), always=2)
+@cases("seed", 19, *range(1, 19), *range(20, 41), always=2)
 def test_the_store_ends_up_agreeing_with_the_forge(project, make_team, seed):
     team = make_team("github", protected=False)
     with closing(LossyProxy(team)) as proxy:

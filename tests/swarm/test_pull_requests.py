@@ -553,7 +553,7 @@ def test_each_round_is_reviewed_first_and_a_rejection_closes_the_pull_request(
 
     assert swarm.reach("a", "an answer", rounds=2)["head"]["sha"] == pull["head"]["sha"]
 
-    cli.paste(advice_in(cli.run("review", "show", "a"))[-1])
+    cli.paste(next(each for each in advice_in(cli.run("review", "show", "a")) if " reject " in each))
     assert swarm.reach("a", "failed")["state"] == "closed"
 
 

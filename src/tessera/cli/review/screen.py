@@ -118,7 +118,7 @@ class ReviewScreen:
         window.head = Text(head, "bold", no_wrap=True, overflow="ellipsis")
         comment = "c comment  " if self._row.line else ""
         other = f"w {'changes' if self._shows_whole else 'whole diff'}  " if review.revision else ""
-        keys = f"Up/Down  n/p file  {other}{comment}a approve  r request changes  x reject  q back"
+        keys = f"Up/Down  n/p file  {comment}a approve  r request changes  x reject  {other}q back"
         message = f"{visible(self._message)}\n" if self._message else ""
         window.foot = Text.assemble((message, "yellow"), (keys, "bold"))
         room = max(1, console.height - 1 - len(window.foot.wrap(console, console.width)))

@@ -6,6 +6,7 @@ merges one, its task continues with a round that needs no agent.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -53,11 +54,12 @@ class StoppedTasks:
         forge: Forge,
         store: Tessera,
         queues: Sequence[str],
+        target: str,
         poll_seconds: float,
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
-        self._forge, self._store, self._queues = forge, store, queues
+        self._forge, self._store, self._queues, self._target = forge, store, queues, target
         self._poll_seconds, self._say, self._runtime = poll_seconds, say, runtime
         self._entries: dict[tuple[str, Status], list[_Entry]] = {}  # by the id and status that decide
         self._totals: object = None
@@ -72,12 +74,18 @@ class StoppedTasks:
             with suppress(ForgeNotFound, NotFound):
                 if listed and listed.number == number:
                     self._reconcile(entry, listed)
-                elif number and entry.is_current and now_us >= entry.read_at_us and reads < READS_MAX:
+                elif entry.is_current and now_us >= entry.read_at_us and reads < READS_MAX:
                     idle_us, reads = now_us - instant_us(entry.task.last.updated_at), reads + 1
-                    pull_request = self._forge.pull_request(number)
-                    self._reconcile(entry, pull_request)
                     pause = activity.pause_seconds(idle_us, self._poll_seconds, WATCHED_SECONDS_MAX)
-                    entry.read_at_us = now_us + int(pause * SECOND_US)
+                    if pull_request := self._read(entry.record):
+                        self._reconcile(entry, pull_request)
+                    entry.read_at_us = now_us + int(pause * SECOND_US) if pull_request else sys.maxsize
+
+    def _read(self, record: Record) -> PullRequest | None:
+        """Return the pull request. Its number is unknown if the response to its creation was lost."""
+        if record.number is None:
+            return self._forge.find_pull_request(record.branch, self._target)
+        return self._forge.pull_request(record.number)
 
     def _refresh(self) -> None:
         """List the tasks again, if any has been added or has ended."""

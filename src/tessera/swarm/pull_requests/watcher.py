@@ -57,7 +57,9 @@ class Watcher:
         self._runtime = runtime
         self._landings = [tasks.queue_for(queue) for queue in spec.queues]
         self._watched: dict[str, _Watched] = {}  # by the landing's id
-        self._stopped = StoppedTasks(forge, store, spec.queues, self._poll_seconds, say, runtime)
+        self._stopped = StoppedTasks(
+            forge, store, spec.queues, spec.landing.into or "", self._poll_seconds, say, runtime
+        )
 
     def poll(self) -> list[PullRequest]:
         """Poll the open pull requests once, and return those of Tessera.
