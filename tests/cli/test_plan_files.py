@@ -80,3 +80,24 @@ def test_repeated_columns_and_priority_words(cli, store) -> None:
         (0, {"Summary": "B", "Labels": ["z"], "Priority": "Soonish"}),
     ]
     assert "row 3: unknown priority 'Soonish'" in result.stderr
+
+
+def test_a_doubtful_plan_stores_nothing_and_a_ticked_item_is_cancelled(cli, store) -> None:
+    Path("plan.md").write_text("## Task 1\n## Task 2\n## Also\n- [ ] Sand\n")
+    assert "--format checklist: 1 task (Sand)" in cli("enqueue-batch", "plan.md", *QUEUE, code=1).stderr
+    assert cli.json("tasks", "list")["tasks"] == []
+    (task_id,) = cli("enqueue-batch", "plan.md", *QUEUE, "--format", "checklist").stdout.split()
+    Path("plan.md").write_text("## Also\n- [x] Sand\n")
+    assert "1 cancelled because" in cli("enqueue-batch", "plan.md", *QUEUE).stderr
+    assert store.task(task_id).state == "cancelled"
+
+
+def test_fenced_json_and_a_decimal_comma(cli) -> None:
+    def tasks(text: str) -> list[dict]:
+        return cli.json("enqueue-batch", "-", *DEFAULTS, "--dry-run", input=text)["tasks"]
+
+    fenced = '```json\n{"userStories": [{"id": "1", "title": "Sand", "passes": false}]}\n```\n'
+    assert [task["title"] for task in tasks(fenced)] == ["Sand"]
+    assert tasks("name;delay_seconds\na;1,5\n")[0]["delay_seconds"] == 1.5
+    refused = cli("enqueue-batch", "-", *DEFAULTS, input="name;delay_seconds\na;1,500\n", code=2)
+    assert "the comma in '1,500' is ambiguous" in refused.stderr

@@ -11,6 +11,7 @@ from markdown_it import MarkdownIt, rules_block
 from markdown_it.rules_block import StateBlock
 
 from tessera.core.errors import InvalidRequest
+from tessera.plans import doubts, reading
 from tessera.plans.formats import markdown
 from tessera.plans.model import Item, Plan
 
@@ -56,8 +57,8 @@ def warnings(plan: Plan) -> list[int]:
         ("- [ ] A\n-[ ] B\n> - [ ] C\n\n[ ] D\n- [] E\n", ["A", "B", "C", "D", "E"], []),
         (
             "- [ ] A\n- [-] B\n- [?] C\n## Done\n- [ ] D\n## Definition of done\n- [ ] E",
-            ["A", "E"],
-            [2, 3, 5],
+            ["A"],
+            [2, 3, 5, 7],
         ),
         ("# A\n\n    - [ ] B\n\n<details>\n- [ ] C\n</details>\n", ["B", "C"], []),
         ("- [ ] A\n\n|Task|Status|\n|-|-|\n|B|To do|\n", ["A"], [3]),
@@ -140,7 +141,7 @@ def test_documents_are_refused() -> None:
     essay = "# Design\n\n" + "It is slow. We know why.\n\n" * 40
     for text in (essay, essay + "- a cause\n"):
         with pytest.raises(InvalidRequest, match=r"plan\.md:1: this looks like a document"):
-            read(text)
+            doubts.settled(reading.parse(text, "plan.md"))
     assert len(markdown.read(essay + "- a cause\n", "plan.md", "bullets").items) == 1
 
 

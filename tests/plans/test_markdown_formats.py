@@ -98,7 +98,7 @@ def test_kiro() -> None:
 
 def test_openspec() -> None:
     plan = markdown.read("## 1. Data\n- [x] 1.1 A\n- [ ] 1.2 B\n## 2. Web\n- [ ] 2.1 C\n", "tasks.md")
-    assert (plan.format, waits(plan)) == ("openspec", {"1.2": "", "2.1": ""})
+    assert (plan.format, waits(plan)) == ("openspec", {"1.2": "", "2.1": "1.2"})
 
 
 def test_ralph() -> None:
@@ -109,7 +109,7 @@ def test_ralph() -> None:
 def test_steps() -> None:
     task = "**Files:**\n- a.py\n\n- [ ] **Step 1: Move**\n\nRun:\n```\nmv a b\n```\n- quietly\n"
     task += "\n- [ ] **Step 2: Commit**\n"
-    plan = markdown.read(f"## Task 1\n{task}## Task 2\n{task}", "plan.md")
+    plan = markdown.read(f"## Task 1\n{task}## Task 2\n{task}", "plan.md", "steps")
     steps = graph.steps_of(plan)
     assert (plan.format, [list(step.after) for step in steps]) == (
         "steps",
@@ -145,7 +145,8 @@ Some prose.
 """
     plan = markdown.read(text, "plan.md")
     assert list(waits(plan).items()) == [("F-4", ""), ("F-6", ""), ("F-2", ""), ("F-3", "F-2 F-4")]
-    assert (warnings(plan), plan.items[1].alone) == ([6, 13], ["path:src"])
+    assert (warnings(plan), plan.items[1].alone) == ([6], ["path:src"])
+    assert [doubt.place.line for doubt in plan.doubts] == [13]
     done, todo = markdown.read("| | Task |\n|-|-|\n| [x] | A |\n| [ ] | B |\n", "plan.md").items
     assert (done.skipped, todo.skipped, todo.box) == ("done", None, 3)
 

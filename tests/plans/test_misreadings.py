@@ -43,7 +43,6 @@ BOARD = {
         ("- A\n# Not in the plan\n- B\n# Rejected ideas\n- C\n# Non-goals for v2\n- D\n", ["A"]),
         ("# Archive for logs\n- A\n", ["A"]),
         (PHASES, ["B", "A", "C<A<B"]),
-        ("## Phase 1\n- [ ] A\n## Phase 2\n- [ ] B\n", ["A", "B"]),
         ("| # | Aim | Met |\n|-|-|-|\n| 1 | Quiet | [ ] |\n| 2 | Small | [x] |\n\n- A note\n", ["Quiet"]),
         ("| Aim | Who |\n|-|-|\n| [ ] Quiet | me |\n| [x] Small | me |\n\n- A note\n", ["Quiet"]),
         (TABLES, ["Door", "Oven<Door"]),
@@ -69,7 +68,7 @@ def test_tasks_and_order(text: str, expected: list[str]) -> None:
     [
         ("- A\n- B\n", False, True, False),
         ("1. [ ] A\n2. [ ] B\n", False, True, True),
-        ("## 1. Work\n- [ ] 1.1 A\n- [ ] 1.2 B\n", False, True, True),
+        ("## 1. Work\n- [ ] 1.1 A\n- [ ] 1.2 B\n", False, False, False),
         ("<!-- parallel -->\n1. A\n2. B\n", False, True, False),
         ("1. A\n2. B\n", True, False, False),
         ("1. A\n2. B after=A\n", False, False, False),

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import os
+import pty
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +13,7 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.cli.main import main
+from tessera.cli.workers import plan_files
 from tessera.core.errors import InvalidRequest
 from tessera.plans import preview, reading, storing, tasks
 
@@ -32,8 +36,8 @@ def test_dry_run_needs_nothing_but_uses_a_store(tmp_path: Path, monkeypatch: pyt
 
     with tessera.open("tessera.db") as store:
         store.define_queue("tasks")
-        planned = tasks.of(reading.read(Path("plan.md")), "tasks")
-        storing.store(store, planned[:1])
+        plan = reading.read(Path("plan.md"))
+        storing.store(store, plan, tasks.of(plan, "tasks")[:1], "tasks")
         lease = store.claim("tasks", worker="w")
         assert lease
         assert "Plan: " in lease.brief["do"]
@@ -73,3 +77,27 @@ def test_unreadable_plans_are_refused(tmp_path: Path) -> None:
         reading.read(path, "novel")
     with pytest.raises(InvalidRequest, match="is not a text encoding"):
         reading.read(path, encoding="hex")
+
+
+def test_a_terminal_is_asked_for_the_reading(tmp_path: Path) -> None:
+    (tmp_path / "plan.md").write_text("## Task 1\n## Task 2\n## Also\n- [ ] Sand\n")
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, b"9\n2\n")
+    command = [sys.executable, "-m", "tessera", "up", "plan.md", "--dry-run"]
+    output = subprocess.check_output(command, cwd=tmp_path, stdin=terminal, stderr=terminal, timeout=60)
+    shown = os.read(keyboard, 4096).decode()
+    os.close(keyboard)
+    os.close(terminal)
+    assert "1. --format task-headings: 2 tasks in order (Task 1; Task 2)" in shown
+    assert "To skip this question next time, pass --format checklist" in shown
+    assert b"#1 Sand" in output
+
+
+def test_settings_are_checked_before_the_first_commit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    subprocess.run(["git", "init", "--quiet"], check=True)
+    Path("swarm.toml").write_text('colour = 1\n[[agents]]\ncommand = "true"\n')
+    with pytest.raises(InvalidRequest, match="colour"):
+        plan_files.surroundings("tessera.db")

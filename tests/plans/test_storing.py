@@ -28,7 +28,7 @@ class Lists:
     def up(self, text: str, name: str = "plan.md") -> dict[str, int]:
         (self.directory / name).write_text(text)
         plan = reading.read(self.directory / name)
-        counts = storing.store(self.store, tasks.of(plan, "q"))
+        counts = self.counts = storing.store(self.store, plan, tasks.of(plan, "q"), "q")
         self.warnings = preview.warnings(plan)
         return {status.name.lower(): count for status, count in counts.totals.items()}
 
@@ -267,11 +267,12 @@ def test_tasks_of_earlier_releases_do_not_run_again(lists: Lists) -> None:
 
 def test_joins_survive_progress(lists: Lists) -> None:
     """Ticking an item regroups the joins, which is no reason to replace the tasks that wait for them."""
-    storing.store(lists.store, tasks.of(phases(102), "q"))
+    plan = phases(102)
+    storing.store(lists.store, plan, tasks.of(plan, "q"), "q")
     assert lists.work(1) == ["Step 0"]
     plan = phases(102)
     plan.items[1].skipped = "done"
-    assert storing.store(lists.store, tasks.of(plan, "q")).totals == {storing.Status.QUEUED: 203}
+    assert storing.store(lists.store, plan, tasks.of(plan, "q"), "q").totals == {storing.Status.QUEUED: 203}
     titles = lists.work()
     assert [title for title in titles if title != "(join)"] == [f"Step {n % 102}" for n in range(1, 204)]
     assert titles.count("(join)") == 3

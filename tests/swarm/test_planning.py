@@ -130,3 +130,17 @@ def test_the_changes_of_a_killed_planner_are_discarded(
     project.run(*command)
 
     assert (project.worktrees(), project.branches()) == ([], ["main"])
+
+
+def test_a_document_is_converted(project: Project, cli: InProcess, tmp_path: Path) -> None:
+    (tmp_path / "design.md").write_text("# Greetings\n## Goal\n- Be polite\n## Risks\n- Typos\n")
+    (tmp_path / "answer").write_text(PLAN)
+    project.write_config({"command": f"cd {tmp_path}; cat > prompt; cat answer"})
+    refusal = cli.run("up", str(tmp_path / "design.md"), "--drain", code=1)
+    assert project.store.tasks("fixes").tasks == []
+
+    output = cli.paste(advice_in(refusal)[-1])
+
+    assert "- Be polite" in (tmp_path / "prompt").read_text()
+    assert (project.path / "design.tasks.md").read_text() == PLAN
+    assert advice_in(output) == ["tessera up design.tasks.md"]

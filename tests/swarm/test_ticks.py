@@ -112,7 +112,8 @@ def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     project: Project, swarm: Swarm, check: str
 ) -> None:
     project.commit("PLAN.md", "- [ ] Login\n  - [ ] Form")
-    storing.store(project.store, tasks.of(reading.read(project.path / "PLAN.md"), "fixes"))
+    plan = reading.read(project.path / "PLAN.md")
+    storing.store(project.store, plan, tasks.of(plan, "fixes"), "fixes")
 
     swarm.work({"tick": True}, command="touch form")
     messages = swarm.land(tick=True, check=check)
@@ -128,8 +129,8 @@ def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
 
 def test_a_task_is_ticked_after_a_requeue_and_a_send_back(project: Project, swarm: Swarm) -> None:
     project.commit("PLAN.md", "- [ ] Alpha")
-    (task,) = planned = tasks.of(reading.read(project.path / "PLAN.md"), "fixes")
-    storing.store(project.store, planned)
+    (task,) = planned = tasks.of(plan := reading.read(project.path / "PLAN.md"), "fixes")
+    storing.store(project.store, plan, planned, "fixes")
     swarm.work(command="false")
     project.store.requeue(task.task_id)
     swarm.work(command="touch alpha broken")

@@ -18,10 +18,23 @@ def json_value(text: str) -> Any:
 
 
 def visible(text: str) -> str:
-    """Escape control, bidirectional and other unprintable characters, except newlines."""
+    """Escape control, bidirectional and other unprintable characters, except newlines.
+
+    A zero-width joiner is kept inside an emoji.
+    """
     return "".join(
-        char if char.isprintable() or char == "\n" else char.encode("unicode_escape").decode()
-        for char in text
+        char
+        if char.isprintable() or char == "\n" or _joins_emoji(text, at)
+        else char.encode("unicode_escape").decode()
+        for at, char in enumerate(text)
+    )
+
+
+def _joins_emoji(text: str, at: int) -> bool:
+    around = text[at - 1 : at] + text[at + 1 : at + 2] if text[at] == "\u200d" else ""
+    return len(around) == 2 and all(
+        "\u2600" <= char <= "\u2bff" or char == "\ufe0f" or "\U0001f300" <= char <= "\U0001faff"
+        for char in around
     )
 
 

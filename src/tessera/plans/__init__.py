@@ -1,4 +1,3 @@
 """Read plan files, such as checklists and issue exports, into tasks with dependencies."""
 
 from tessera.user_tasks.names import JOIN_KIND as JOIN_KIND
-from tessera.user_tasks.names import REPLACED as REPLACED

@@ -1,10 +1,12 @@
 """Derive a stable task id for each item of a plan.
 
-The id is a hash of the item's file, headings, parents and title. Checking the checkbox, moving the item to
-another line, or editing its body or dependencies does not change the id. Items that share all of these
-are numbered, and `namesakes` tells them apart.
+The id is a hash of the item's file, headings, parents and title, without their numbers and status marks.
+Checking the checkbox, moving the item to another line, or editing its body or dependencies does not change
+the id. Items that share all of these are numbered, and `namesakes` tells them apart.
 
-Do not change how the hash is computed: existing items would get new ids, and finished work would run again.
+Earlier releases hashed the numbers and marks too. Their ids are called *verbatim*, and are still recognized.
+
+Do not change either hash: existing items would get new ids, and finished work would run again.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import hashlib
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import Final
@@ -21,12 +23,17 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from tessera.plans import numbering, vocabulary
 from tessera.plans.model import Item, Plan
+from tessera.plans.numbering import Kind
 
 ID_PREFIX: Final = "do-"
 SOURCE: Final = "plan_item"  # the key of `Source` in a brief
 _DEPENDENCIES: Final = re.compile(r"\((?:depends on|blocked by)[^()]*\)")
 _DECORATION: Final = re.compile(r"\(\d+/\d+\)|[*_`:\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]")
+_POSITIONS: Final = (Kind.TASK, Kind.STEP, Kind.PHASE)
+_FIRST_LINE: Final = re.compile(r"^(?![-*> ]*+(?:Status\b|\[.\])).*\w.*", re.MULTILINE)
+_SECTION: Final = re.compile(r"\n(?:\n|Plan: .*\n)Section: (.*)")
 
 
 class Source(Struct, frozen=True, omit_defaults=True):
@@ -44,6 +51,36 @@ class Source(Struct, frozen=True, omit_defaults=True):
     checkout: str = ""  # the directory that `file` is relative to, unless it is the agents' repository
 
 
+class Names:
+    """Hashes the titles and headings of one plan."""
+
+    def __init__(self, plan: Plan, *, verbatim: bool = False) -> None:
+        self._is_verbatim = verbatim or plan.is_excerpt  # a tracker's titles are data
+        titles = {text for item in plan.items for text in (item.title, *item.headings)}
+        numbers = filter(None, map(numbering.split, titles))
+        self._counted = {each.label for each in numbers if each.is_first and " " not in each.label} | {""}
+
+    def digest(self, text: str, body: str = "") -> str:
+        """Hash a title without its status and its position, such as "Task 2".
+
+        If it is only a number, the first line of `body` is used in its place.
+        """
+        if not self._is_verbatim:
+            text = vocabulary.split_tag(text)[0].removeprefix("[ ] ").removeprefix("[x] ")
+            number = numbering.split(text)
+            if number and (number.kind in _POSITIONS if number.kind else number.label in self._counted):
+                first = _FIRST_LINE.search(body) if number.kind else None
+                text = number.rest or (first[0] if first else text)
+        return text_digest(text)
+
+    def digests_in(self, brief: Mapping[str, object]) -> tuple[str, str]:
+        """Return the `title` and `section` that a stored task's `Source` would have today."""
+        text = str(brief.get("do"))
+        headings = [each for line in _SECTION.findall(text)[:1] for each in line.split(" > ")]
+        title, _, body = text.partition("\n")
+        return self.digest(title, body), digest(*map(self.digest, headings))
+
+
 def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
     """Compute a `Source` for every plan item: the task id, file and title hash that identify it.
 
@@ -53,13 +90,16 @@ def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
     return {item: source for item, _, source in named_sources(plan, known_file)}
 
 
-def named_sources(plan: Plan, known_file: str | None = None) -> Iterator[tuple[Item, str, Source]]:
+def named_sources(
+    plan: Plan, known_file: str | None = None, *, verbatim: bool = False
+) -> Iterator[tuple[Item, str, Source]]:
     """Yield each plan item, the hash that it shares with its namesakes, and its `Source`."""
-    name_of, digest_of = cache(_name_of), cache(text_digest)
+    names = Names(plan, verbatim=verbatim)
+    name_of, digest_of = cache(_name_of), cache(names.digest)
     seen: Counter[str] = Counter()
     paths: dict[Item | None, str] = {None: ""}
     for item in plan.items:
-        file, title = known_file or name_of(item.place.file), text_digest(_without_key(item))
+        file, title = known_file or name_of(item.place.file), names.digest(_without_key(item), item.body)
         headings = [digest_of(heading) for heading in item.headings]
         section, heading = digest(*headings), "".join(headings[-1:])
         paths[item] = digest(paths[item.parent], title)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache
+from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
@@ -54,7 +56,7 @@ class StoredTasks:
 
 
 def match(plan: Plan, stored: StoredTasks) -> tuple[dict[Item, str], dict[Item, Source]]:
-    """Return the id of each unfinished item's existing task, if it has one, and every item's `Source`.
+    """Return the id of each item's existing task, if it has one, and every item's `Source`.
 
     An item that was moved within the plan file, or to another file, is matched by its title. A warning about
     the move is added to `plan`.
@@ -74,19 +76,45 @@ def match(plan: Plan, stored: StoredTasks) -> tuple[dict[Item, str], dict[Item, 
     def is_taken(source_id: str) -> bool:
         return source_id not in recorded and stored.is_taken(source_id)
 
-    sources = namesakes.renumbered(plan, identity.named_sources(plan), brief_of, is_taken)
+    sources, verbatim = (
+        namesakes.renumbered(plan, identity.named_sources(plan, verbatim=each), brief_of, is_taken)
+        for each in (False, True)
+    )
     found: dict[Item, str] = {}
-    for item, source in sources.items():
-        if source.id in unclaimed:
+    current = {source.id for source in sources.values()}
+    earlier = [(item, source) for item, source in verbatim.items() if source.id not in current]
+    for item, source in (*earlier, *sources.items()):
+        if item not in found and source.id in unclaimed:
             found[item] = unclaimed.pop(source.id)[1]
-        elif item.is_open and is_taken(source.id):
+        elif item not in found and item.is_open and is_taken(source.id):
             found[item] = source.id
-    missing = {item: source for item, source in sources.items() if item.is_open and item not in found}
     # In a tracker's export, another key is another issue, even if it has the same title.
-    movable = {item: source for item, source in missing.items() if not (plan.is_excerpt and item.key)}
-    found |= _moved(plan, movable, list(unclaimed.values()), stored)
-    found |= _legacy(plan, [item for item in missing if item not in found], stored)
-    return {item: task_id for item, task_id in found.items() if item.is_open}, sources
+    movable = [item for item in sources if item not in found and not (plan.is_excerpt and item.key)]
+    for is_open in (True, False):  # an item is often moved when it is ticked
+        missing = {item: sources[item] for item in movable if item.is_open is is_open and not item.is_group}
+        taken = set(found.values())
+        found |= _moved(plan, missing, [each for each in unclaimed.values() if each[1] not in taken], stored)
+    return found | _legacy(
+        plan, [item for item in sources if item.is_open and item not in found], stored
+    ), sources
+
+
+def earlier_parts(
+    plan: Plan, stored: StoredTasks, claimed: Collection[str]
+) -> dict[Item, dict[Item, str | None]]:
+    """Find the items whose steps were separate tasks in an earlier reading of the plan.
+
+    Map each of them to its list items, and those to their task ids. An item without a task is left out if
+    it is finished, and otherwise maps to None. `claimed` are the ids of the tasks of the plan's own items.
+    """
+    found = match(replace(plan, items=plan.list_items, remarks=[]), stored)[0] if plan.list_items else {}
+    found = {item: task_id for item, task_id in found.items() if task_id not in claimed}
+    owners = {line: item for item in plan.items for span in item.spans for line in span} if found else {}
+    parts: dict[Item, dict[Item, str | None]] = defaultdict(dict)
+    for part in plan.list_items:
+        if (owner := owners.get(part.place.line)) and (part.is_open or part in found):
+            parts[owner][part] = found.get(part)
+    return {item: ids for item, ids in parts.items() if any(ids.values())}
 
 
 def _moved(
@@ -99,14 +127,18 @@ def _moved(
     """
     if not missing or not unclaimed:
         return {}
-    headings = {identity.text_digest(line.strip("# ")) for line in plan.text.split("\n")} | {""}
-    headings |= {identity.text_digest(text) for item in plan.items for text in item.headings[-1:]}
+    names = identity.Names(plan)
+    texts = {line.strip("# ") for line in plan.text.split("\n")}
+    texts |= {text for item in plan.items for text in item.headings[-1:]}
+    headings = {"", *map(identity.text_digest, texts), *map(names.digest, texts)}
     former_name = _former_name(missing, [source for source, _ in unclaimed])
     candidates: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for source, task_id in reversed(unclaimed):
-        candidates[source.file, source.title, source.section].append(task_id)
-        if source.heading in headings:  # otherwise, one section has replaced another
-            candidates[source.file, source.title, ""].append(task_id)
+        title, section = names.digests_in(stored.by_id[task_id].brief)  # the source may be verbatim
+        # If its heading is gone, one section has replaced another.
+        sections = {source.section, section, *([""] if source.heading in headings else [])}
+        for key in product([source.file], {source.title, title}, sections):
+            candidates[key].append(task_id)
     traits_of = cache(lambda task_id: namesakes.Traits.of_brief(stored.by_id[task_id].brief))
     found: dict[str, Item] = {}
     for is_same_section in (True, False):
@@ -123,7 +155,7 @@ def _moved(
                         break
     for task_id, item in found.items():
         text = f"{item.label} seems to have moved, and is still the task {task_id}. Reword it for a new task"
-        plan.remarks.append(Remark(item.place, text, is_warning=True))
+        plan.remarks += [Remark(item.place, text, is_warning=True)] if item.is_open else []
     return {item: task_id for task_id, item in found.items()}
 
 

@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 
 DONE: Final = "done"
 DROPPED: Final = "dropped"
+CRITERION: Final = "a criterion"
+WHOLE: Final = "whole"  # the format in which the whole file is one task
 
 
 class Place(NamedTuple):
@@ -42,6 +44,10 @@ class Item:
     box: int | None = None  # the column of the character inside its `[ ]`, if it has a checkbox
     record: Mapping[str, object] = field(default_factory=dict)  # its row or object in an export
     given_key: str = ""  # `key` if it comes from `id=`; other keys change when a plan is renumbered
+    background: tuple[str, ...] = ()  # the text around it that belongs to no item, outermost first
+    # For a section, or an item whose steps are its body: its lines, and the checkboxes that track it.
+    spans: list[range] = field(default_factory=list)
+    step_boxes: list[tuple[int, int]] = field(default_factory=list)  # each one's line and column
 
     @property
     def is_open(self) -> bool:
@@ -65,6 +71,15 @@ class Remark(NamedTuple):
     is_warning: bool = False  # a possible misreading, which is shown even without --dry-run
 
 
+class Doubt(NamedTuple):
+    """A reason why a plan may have been misread. No task is stored until the user has chosen a reading."""
+
+    place: Place
+    cause: str
+    formats: tuple[str, ...] = ()  # the other plausible readings, besides the whole file as one task
+    is_about_order: bool = False  # running the tasks one at a time settles it
+
+
 @dataclass
 class Plan:
     """A parsed plan file or directory. Items are in file order, with parents before their children."""
@@ -75,6 +90,9 @@ class Plan:
     is_sequential: bool = False  # each item waits for the one before it
     is_excerpt: bool = False  # an export, whose references may lead to items outside it
     unordered_steps: Place | None = None  # the start of numbered tasks for which the file states no order
+    doubts: list[Doubt] = field(default_factory=list)
+    # The list items that the `spans` of this plan's items contain. Earlier releases made tasks of them.
+    list_items: list[Item] = field(default_factory=list)
     # Filled in by `reading`: the whole file, and the format and encoding if the user chose them.
     text: str = field(default="", repr=False)
     given_format: str | None = None

@@ -48,7 +48,7 @@ class Traits(NamedTuple):
 
     @classmethod
     def _parse(cls, instructions: str, file: str) -> Traits:
-        text = "\n" + instructions.partition("\n")[2]
+        text = "\n" + instructions.partition("\n")[2].partition(f"\n\n{tasks.BACKGROUND}")[0]
         body = text.partition(f"\n\nPlan: {file} (")[0] if file else _AFTER_BODY.split(text)[0]
         origin, _, parents = text[len(body) :].partition(_PART_OF)
         lines = (" ".join(line.split()) for line in body.split("\n"))

@@ -78,6 +78,8 @@ def summary(
         if totals[status] or status in (Status.NEW, Status.DONE)
     ]
     line = f"tasks from {file} ({plan.format}): {', '.join(numbers)}, {skipped.total():,} skipped"
+    if counts and counts.closed:
+        line += f", {len(counts.closed):,} cancelled because they are no longer open"
     ended = (Status.DONE, Status.FAILED, Status.CANCELLED)
     unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in ended]
     if (free := sum("depends_on" not in task.request for task in unfinished)) > 1:

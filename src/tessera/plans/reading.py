@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import io
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +16,10 @@ from tessera.plans.model import Place, Plan, Remark
 
 BYTES_MAX: Final = 16 << 20  # of a file, or of a directory's files together
 LINES_MAX: Final = 200_000  # of Markdown or plain text, in which each short line can be an item
+# JSON that was copied from a chat with its code fence.
+_FENCED: Final = re.compile(
+    r"\A(\s*+)(`{3,}+)(?i:json[cl5]?)? *+\n(\s*+[\[{]\s*+[{\"].*)\n\2\s*+\Z", re.DOTALL
+)
 
 
 def read(path: Path, format: str | None = None, encoding: str | None = None) -> Plan:
@@ -27,21 +34,25 @@ def read(path: Path, format: str | None = None, encoding: str | None = None) -> 
         InvalidRequest: The plan is too large, is not text, or is not in a known format.
     """
     _check_format(format)
-    try:
-        if path.is_dir():
+    if path.is_dir():
+        with _reading(path):
             return _read_directory(path, format, encoding)
-        data = _bytes_of(path, BYTES_MAX)
-    except OSError as error:
-        raise InvalidRequest(f"{error.filename or path}: cannot read it: {error.strerror}") from None
-    plan = parse(decode(data, str(path), encoding), str(path), format)
+    plan = parse(text_of(path, encoding), str(path), format)
     plan.given_encoding = encoding
     return plan
+
+
+def text_of(path: Path, encoding: str | None = None) -> str:
+    """Return the text of a file or a pipe. Raise `InvalidRequest` if it is too large or is not text."""
+    with _reading(path):
+        return decode(_bytes_of(path, BYTES_MAX), str(path), encoding)
 
 
 def parse(text: str, file: str, format: str | None = None) -> Plan:
     """Parse `text`, which must have LF line endings, into a plan. `file` names it in messages."""
     _check_format(format)
-    plan = None if format in markdown.FORMATS else structured.read(text, file, format)
+    is_markdown = format is not None and format not in structured.FORMATS
+    plan = None if is_markdown else structured.read(_FENCED.sub(r"\1\n\3", text), file, format)
     if plan is None:
         if format in structured.FORMATS:
             raise InvalidRequest(f"{file}: this is not in the format {format}. Omit --format to detect it")
@@ -60,9 +71,18 @@ def parse(text: str, file: str, format: str | None = None) -> Plan:
     return plan
 
 
+@contextmanager
+def _reading(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise InvalidRequest(f"{error.filename or path}: cannot read it: {error.strerror}") from None
+
+
 def _check_format(format: str | None) -> None:
-    if format is not None and format not in (names := (*markdown.FORMATS, *structured.FORMATS)):
-        raise InvalidRequest(f"--format: {format!r} is not a known format. Use one of: {', '.join(names)}")
+    if format not in (None, *structured.FORMATS) and str(format).partition(":")[0] not in markdown.FORMATS:
+        names = ", ".join((*markdown.FORMATS, *structured.FORMATS))
+        raise InvalidRequest(f"--format: {format!r} is not a known format. Use one of: {names}")
 
 
 def _read_directory(path: Path, format: str | None, encoding: str | None) -> Plan:

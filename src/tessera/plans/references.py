@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import unicodedata
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans import vocabulary
@@ -17,7 +17,7 @@ def resolve(plan: Plan) -> dict[Item, list[Item]]:
     Raises `InvalidRequest` if an unfinished item has an ambiguous or unknown reference. In an issue tracker's
     export, which may be partial, an unknown reference is only a warning.
     """
-    index = _Index(plan)
+    index = Lookup(plan.items)
     unfinished: set[Item | None] = set()
     for item in reversed(plan.items):
         if item.is_open or item in unfinished:
@@ -26,7 +26,7 @@ def resolve(plan: Plan) -> dict[Item, list[Item]]:
     for item in plan.items:
         resolved[item] = []
         for reference in item.after:
-            found = [reference] if isinstance(reference, Item) else index.find(reference)
+            found = index.find(reference)
             if len(found) == 1:
                 if item not in ancestors(found[0]):  # a parent already waits for its parts
                     resolved[item].append(found[0])
@@ -47,7 +47,7 @@ def hold_dependents(plan: Plan) -> None:
     held = [item for item in plan.items if item.skipped in vocabulary.HELD]
     if not held:
         return
-    index = _Index(plan)
+    index = Lookup(plan.items)
     parents = {item.parent for item in plan.items}
     waiting: dict[Item | None, list[Item]] = defaultdict(list)
     for item in plan.items:
@@ -55,7 +55,7 @@ def hold_dependents(plan: Plan) -> None:
             continue  # it only marks the end of a phase
         waiting[item.parent].append(item)
         for reference in item.after:
-            found = [reference] if isinstance(reference, Item) else index.find(reference)
+            found = index.find(reference)
             if len(found) == 1:
                 waiting[found[0]].append(item)
     for item in held:  # the list grows
@@ -77,20 +77,23 @@ def ancestors(item: Item, count_max: int = 32) -> Iterator[Item]:
         yield item
 
 
-class _Index:
+class Lookup:
     """Looks up a plan's items: first by exact key, then by key in any case, then by title in any case."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, items: Iterable[Item]) -> None:
         self._by_key: dict[str, list[Item]] = defaultdict(list)
         self._by_folded_key: dict[str, list[Item]] = defaultdict(list)
         self._by_title: dict[str, list[Item]] = defaultdict(list)
-        for item in plan.items:
+        for item in items:
             if item.key is not None:
                 self._by_key[item.key].append(item)
                 self._by_folded_key[_folded(item.key)].append(item)
             self._by_title[_folded(item.title)].append(item)
 
-    def find(self, reference: str) -> list[Item]:
+    def find(self, reference: Item | str) -> list[Item]:
+        """Return the items that an element of `Item.after` may refer to."""
+        if isinstance(reference, Item):
+            return [reference]
         folded = _folded(reference)
         return self._by_key[reference] or self._by_folded_key[folded] or self._by_title[folded]
 

@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import posixpath
 import re
+from itertools import takewhile
 from typing import Final
 
 from tessera.plans.model import Item, Remark
 
-_SETTING: Final = re.compile(r"(alone|effect|after|id|report(?==true$))=([^`]+)")
+_SETTING: Final = re.compile(r"(?:alone|effect|after|id)=[^`]+|report=true")
 # `id=` and `after=` are common in code and URLs, so they count only as words of their own.
 _MISPLACED: Final = re.compile(r"(?:(?<![\w-])(?:alone|effect)|(?<![^\s(`])(?<!\w\()after)=[^\s`\"'{]{1,80}")
 _RESOURCE_SEPARATOR: Final = re.compile(r",(?=\w+:)")
 _PATH: Final = "path:"
+
+
+def stripped(title: str) -> str:
+    """Return a title without its trailing settings."""
+    count = len(list(takewhile(_SETTING.fullmatch, title.split()[:0:-1])))
+    return title.rsplit(None, count)[0] if count else title
 
 
 def take(item: Item) -> list[Remark]:
@@ -20,13 +27,8 @@ def take(item: Item) -> list[Remark]:
 
     Return a warning for each setting that is misplaced, and therefore has no effect.
     """
-    words = item.title.split()
-    found: list[tuple[str, str]] = []
-    while len(words) > 1 and (setting := _SETTING.fullmatch(words[-1])):
-        found.append((setting[1], setting[2]))
-        words.pop()
-    item.title = item.title.rsplit(None, len(found))[0].strip() if found else item.title
-    for name, value in reversed(found):
+    title, item.title = item.title, stripped(item.title)
+    for name, _, value in (word.partition("=") for word in title[len(item.title) :].split()):
         if name == "alone":
             item.alone += map(_normalized, _RESOURCE_SEPARATOR.split(value))
         elif name == "after":

@@ -10,18 +10,22 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property
+from itertools import groupby
 from typing import Final
 
+from tessera.core.states import ENDED_STATES
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
-from tessera.plans import JOIN_KIND, REPLACED, identity, matching
-from tessera.plans.model import Item, Remark
+from tessera.plans import JOIN_KIND, identity, matching
+from tessera.plans.model import Item, Plan, Remark
 from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
 from tessera.queue.models import TaskView
 from tessera.user_tasks.acceptance import REPORT
+from tessera.user_tasks.names import CLOSED_IN_PLAN, LEFT_PLAN, REPLACED
 
 _UNSTARTED: Final = ("ready", "waiting")
 _FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a swarm's agent saves
+_WORKED_ON: Final = "\n\nEarlier tasks have worked on these steps. Check what the repository already has:"
 
 
 class Status(StrEnum):
@@ -43,10 +47,12 @@ class Counts:
     Attributes:
         statuses: The status of each unfinished plan item, such as new or already queued.
         unlisted: Unstarted tasks in the queue that came from a plan but are not in this one.
+        closed: The ids of the unstarted tasks that are cancelled because their items are no longer open.
     """
 
     statuses: dict[Item, Status] = field(default_factory=dict)
     unlisted: list[TaskView] = field(default_factory=list)
+    closed: set[str] = field(default_factory=set)
 
     @property
     def totals(self) -> Counter[Status]:
@@ -54,27 +60,18 @@ class Counts:
         return Counter(self.statuses.values())
 
 
-def compare(store: Tessera, planned: Sequence[PlannedTask], queue: str) -> Counts:
+def compare(store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> Counts:
     """Report which of the planned tasks are new, changed or already in `queue`, without writing.
 
     `planned` is modified: a task that is already in the queue gets its existing id. Any warnings are added to
-    the `Plan` that the tasks came from.
+    `plan`.
     """
-    return _Changes(store, planned, queue).counts
+    return _Changes(store, plan, planned, queue).counts
 
 
-def store(store: Tessera, planned: Sequence[PlannedTask], queue: str | None = None) -> Counts:
-    """Enqueue the new tasks in `planned`, update the changed ones, and return what was found.
-
-    `planned` is modified: a task that is already in the queue gets its existing id. Any warnings are added to
-    the `Plan` that the tasks came from.
-
-    `queue` is the queue to compare with if `planned` is empty. Otherwise the tasks' own queue is used.
-    """
-    queue = planned[0].request["queue"] if planned else queue
-    if queue is None:
-        return Counts()
-    changes = _Changes(store, planned, queue)
+def store(store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> Counts:
+    """Enqueue the new tasks in `planned`, update the changed ones, and return what `compare` would."""
+    changes = _Changes(store, plan, planned, queue)
     changes.write()
     return changes.counts
 
@@ -82,26 +79,34 @@ def store(store: Tessera, planned: Sequence[PlannedTask], queue: str | None = No
 class _Changes:
     """The enqueues, edits and cancellations that bring a queue's tasks in line with a plan."""
 
-    def __init__(self, store: Tessera, planned: Sequence[PlannedTask], queue: str) -> None:
+    def __init__(self, store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str) -> None:
         self._store = store
+        self._plan = plan
         self._queue = queue
         self._stored = stored = matching.StoredTasks(store, queue)
         self._ids: dict[str, str] = {}  # from the planned id to the one in the store
         self._new: dict[str, PlannedTask] = {}
         self._edited: dict[str, PlannedTask] = {}
-        self._replaced: dict[str, PlannedTask] = {}
+        self._cancelled: dict[str, str] = {}  # the reason for each id
         self._fingerprints: dict[str, int] = {}
         self.counts = Counts()
-        matched, self._sources = matching.match(planned[0].plan, stored) if planned else ({}, {})
-        for task in planned:
-            self._add(task, None if task.is_join else matched.get(task.item))
+        matched, self._sources = matching.match(plan, stored)
         listed = {*matched.values()}
+        parts = matching.earlier_parts(plan, stored, listed)
+        for task in planned:
+            if task.is_join or task.item not in parts:
+                self._add(task, None if task.is_join else matched.get(task.item))
+            else:
+                self._add_in_place_of(task, matched.get(task.item), parts[task.item])
+        for item in (item for item in plan.items if item.skipped):
+            self._close(item, [matched.get(item), *parts.get(item, {}).values()])
+        listed.update(task_id for ids in parts.values() for task_id in ids.values() if task_id)
         self.counts.unlisted = [
             task for task in stored.from_plans if task.state in _UNSTARTED and task.task_id not in listed
         ]
 
     def write(self) -> None:
-        self._cancel_replaced()
+        self._cancel()
         for task_id, task in self._edited.items():
             fields = {name: task.request[name] for name in ("brief", "title", "priority")}
             self._store.edit_tasks([task_id], **fields)
@@ -113,33 +118,75 @@ class _Changes:
             if task.task_id in needed:
                 self._store.enqueue(task.request)
 
+    def _close(self, item: Item, task_ids: Iterable[str | None]) -> None:
+        """Cancel the unstarted tasks of an item that was ticked, or is skipped for another reason."""
+        for task in self._unfinished(task_ids):
+            if self._may_replace([task]):
+                self._cancelled[task.task_id] = CLOSED_IN_PLAN
+                self.counts.closed.add(task.task_id)
+            else:
+                why = "has already started" if self._may_edit else "can be cancelled only with an admin key"
+                self._warn(item, f"is skipped ({item.skipped}), but its task {task.task_id} {why}")
+
+    def _add_in_place_of(
+        self, task: PlannedTask, stored_id: str | None, parts: dict[Item, str | None]
+    ) -> None:
+        """Add a task for an item whose steps were separate tasks, unless those have started."""
+        latest = {part: self._stored.latest(task_id) for part, task_id in parts.items() if task_id}
+        done = [part for part, old in latest.items() if old is None or old.state == "done"]
+        unfinished = self._unfinished(parts.values())
+        if stored_id is None and (len(done) == len(parts) or not self._may_replace(unfinished)):
+            self._warn(task.item, "was stored as one task for each of its steps, and stays so")
+            self.counts.statuses[task.item] = Status.QUEUED if unfinished else Status.DONE
+            last_id = unfinished[-1].task_id if unfinished else str(parts[done[-1]])
+            self._register(task, last_id)
+            return
+        if self._may_replace(unfinished):
+            self._cancelled |= dict.fromkeys((old.task_id for old in unfinished), REPLACED)
+        if done:
+            task.request["brief"]["do"] += _WORKED_ON + "".join(f"\n- {part.title}" for part in done)
+        self._add(task, stored_id)
+
+    def _unfinished(self, task_ids: Iterable[str | None]) -> list[TaskView]:
+        found = (self._stored.latest(task_id) for task_id in task_ids if task_id)
+        return [
+            task for task in found if task and task.state not in ENDED_STATES and task.queue == self._queue
+        ]
+
+    def _may_replace(self, tasks: Sequence[TaskView]) -> bool:
+        return not tasks or (self._may_edit and not any(map(self._has_started, tasks)))
+
     def _add(self, task: PlannedTask, stored_id: str | None) -> None:
-        planned_id, request = task.task_id, task.request
+        request = task.request
         after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
         if "depends_on" in request:
             request["depends_on"] = after
         if task.is_join:
-            task.task_id = JOIN_PREFIX + identity.digest(*after)
-            while self._stored.is_taken(task.task_id) and not self._is_usable(task.task_id):
-                task.task_id = JOIN_PREFIX + identity.digest(task.task_id)
-            self._new[task.task_id] = task
-            self._fingerprints[task.task_id] = self._fingerprint(after)
+            task_id = JOIN_PREFIX + identity.digest(*after)
+            while self._stored.is_taken(task_id) and not self._is_usable(task_id):
+                task_id = JOIN_PREFIX + identity.digest(task_id)
+            self._new[task_id] = task
+            self._fingerprints[task_id] = self._fingerprint(after)
         else:
-            task.task_id = request["brief"][identity.SOURCE]["id"] = self._sources[task.item].id
+            task_id = request["brief"][identity.SOURCE]["id"] = self._sources[task.item].id
             status = self.counts.statuses[task.item] = self._status(task, stored_id, after)
             if status is Status.REPLACED:
-                task.task_id = identity.ID_PREFIX + identity.digest(planned_id, str(stored_id))
+                task_id = identity.ID_PREFIX + identity.digest(task.task_id, str(stored_id))
             elif stored_id is not None:
-                task.task_id = stored_id
-            while status is Status.NEW and task.task_id in self._stored.by_id:  # that task's item has moved
-                task.task_id = identity.ID_PREFIX + identity.digest(task.task_id)
+                task_id = stored_id
+            while status is Status.NEW and task_id in self._stored.by_id:  # that task's item has moved
+                task_id = identity.ID_PREFIX + identity.digest(task_id)
             if status in (Status.NEW, Status.REPLACED):
-                self._new[task.task_id] = task
-        request["task_id"] = task.task_id
-        if task.task_id in self._new:
-            self._ids[planned_id] = task.task_id
-        elif latest := self._stored.latest(task.task_id):  # nothing can wait for a removed task
-            self._ids[planned_id] = latest.task_id
+                self._new[task_id] = task
+        self._register(task, task_id)
+
+    def _register(self, task: PlannedTask, task_id: str) -> None:
+        """Give a planned task its id in the store, and make later tasks wait for that."""
+        if task_id in self._new:
+            self._ids[task.task_id] = task_id
+        elif latest := self._stored.latest(task_id):  # nothing can wait for a removed task
+            self._ids[task.task_id] = latest.task_id
+        task.task_id = task.request["task_id"] = task_id
 
     def _is_usable(self, join_id: str) -> bool:
         join = self._stored.latest(join_id)
@@ -152,12 +199,12 @@ class _Changes:
         if old is None or old.state == "done":
             return Status.DONE
         if old.state == "cancelled":
-            return Status.REPLACED if old.cancel_reason == REPLACED else Status.CANCELLED
+            return Status.REPLACED if old.cancel_reason in LEFT_PLAN else Status.CANCELLED
         if old.state == "dead":
-            _warn(task, f"failed earlier. To retry it: tessera requeue {old.task_id}")
+            self._warn(task.item, f"failed earlier. To retry it: tessera requeue {old.task_id}")
             return Status.FAILED
         if old.queue != self._queue:
-            _warn(task, f"is already on the queue {old.queue}, and stays there")
+            self._warn(task.item, f"is already on the queue {old.queue}, and stays there")
             return Status.QUEUED
         request, source = task.request, identity.source_in(old.brief)
         has_new_rules = (
@@ -170,13 +217,18 @@ class _Changes:
         if not (has_new_rules or has_new_text or request["priority"] != old.priority):
             return Status.QUEUED
         if self._has_started(old):
-            _warn(task, f"has already started, so changes do not reach it. Add a note to {old.task_id}")
+            self._warn(
+                task.item, f"has already started, so changes do not reach it. Add a note to {old.task_id}"
+            )
             return Status.QUEUED
         if not self._may_edit:
-            _warn(task, "has changed, but stays as it was stored. Only an admin key can update it")
+            self._warn(task.item, "has changed, but stays as it was stored. Only an admin key can update it")
             return Status.QUEUED
-        (self._replaced if has_new_rules else self._edited)[old.task_id] = task
-        return Status.REPLACED if has_new_rules else Status.UPDATED
+        if has_new_rules:
+            self._cancelled[old.task_id] = REPLACED
+            return Status.REPLACED
+        self._edited[old.task_id] = task
+        return Status.UPDATED
 
     @cached_property
     def _may_edit(self) -> bool:
@@ -223,21 +275,20 @@ class _Changes:
             total += self._fingerprints[task_id]
         return total
 
-    def _cancel_replaced(self) -> None:
-        """Cancel the tasks that an edit of the plan has replaced.
+    def _cancel(self) -> None:
+        """Cancel the tasks that an edit of the plan has replaced or closed.
 
         A join task, which does no work and only bundles dependencies, is cancelled too if it waits for a
         cancelled task. Dependents are cancelled first, because cancelling their dependency would let them
         start.
         """
-        obsolete: dict[str, None] = {}
+        obsolete: dict[str, str] = {}
         for task in self._stored.by_id.values():
             is_obsolete_join = task.kind == JOIN_KIND and not obsolete.keys().isdisjoint(task.depends_on)
-            if task.task_id in self._replaced or is_obsolete_join:
-                obsolete[task.task_id] = None
-        if obsolete:
-            self._store.cancel_tasks(list(reversed(obsolete)), REPLACED)
+            if task.task_id in self._cancelled or is_obsolete_join:
+                obsolete[task.task_id] = self._cancelled.get(task.task_id, REPLACED)
+        for reason, task_ids in groupby(reversed(obsolete), obsolete.__getitem__):
+            self._store.cancel_tasks(list(task_ids), reason)
 
-
-def _warn(task: PlannedTask, text: str) -> None:
-    task.plan.remarks.append(Remark(task.item.place, f"{task.item.label} {text}", is_warning=True))
+    def _warn(self, item: Item, text: str) -> None:
+        self._plan.remarks.append(Remark(item.place, f"{item.label} {text}", is_warning=True))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
@@ -18,6 +18,9 @@ from tessera.user_tasks.acceptance import REPORT
 
 JOIN_PREFIX: Final = "join-"
 CONTEXT_CHARS_MAX: Final = 4_000  # of the parents' bodies, which are copied into the brief of each part
+BACKGROUND: Final = "Background from the plan. It may also describe other tasks, which are not yours:"
+_BACKGROUND_CHARS_MAX: Final = 24_000  # for one task
+_BACKGROUND_TOTAL_MAX: Final = 32 << 20  # for all tasks of a plan
 _NAME_CHARS_MAX: Final = 200  # of a heading or a parent's title
 _PARENTS_MAX: Final = 6
 _BYTES_MAX: Final = BRIEF_BYTES_MAX - (64 << 10)  # leaves room for the reason why work is sent back
@@ -27,7 +30,6 @@ _BYTES_MAX: Final = BRIEF_BYTES_MAX - (64 << 10)  # leaves room for the reason w
 class PlannedTask:
     """An enqueue request built from a plan item."""
 
-    plan: Plan = field(repr=False)
     item: Item  # for a join, the first item that needs it
     task_id: str  # `storing` replaces it if the store has the task under another id
     request: dict[str, Any]  # the fields of `enqueue`
@@ -41,6 +43,7 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
     cycle, an unknown reference or an invalid task.
     """
     sources = identity.sources_of(plan)
+    chars_max = min(_BACKGROUND_CHARS_MAX, _BACKGROUND_TOTAL_MAX // (len(plan.items) + 1))
     planned: dict[graph.Step, PlannedTask] = {}
     for step in graph.steps_of(plan):
         item, after = step.item, [planned[earlier] for earlier in step.after]
@@ -51,11 +54,12 @@ def of(plan: Plan, queue: str, kind: str = "task") -> list[PlannedTask]:
         else:
             task_id = sources[item].id
             request = {"kind": kind, **_request(item, sources[item])}
+            request["brief"]["do"] += _background(item, chars_max)
         request |= {"queue": queue, "task_id": task_id}
         _validate(item, request)
         if depends_on:
             request["depends_on"] = depends_on
-        planned[step] = PlannedTask(plan, item, task_id, request, step.is_join)
+        planned[step] = PlannedTask(item, task_id, request, step.is_join)
     if plan.unordered_steps and not plan.is_sequential:
         text = (
             "These tasks are numbered, but may run at the same time. "
@@ -108,6 +112,15 @@ def instructions(item: Item, file: str) -> str:
         if body or parent.title not in item.headings:
             paragraphs += [f"It is a part of: {_shortened(parent.title, _NAME_CHARS_MAX)}", body]
     return "\n\n".join(filter(None, paragraphs))
+
+
+def _background(item: Item, chars_max: int) -> str:
+    """Return the end of an item's instructions. If it is too long, its longest parts are shortened."""
+    kept = {}
+    for count, text in enumerate(sorted(item.background, key=len)):
+        kept[text] = _shortened(text, chars_max // (len(item.background) - count))
+        chars_max -= len(kept[text])
+    return "\n\n".join(["", BACKGROUND, *(kept[text] for text in item.background)]) if kept else ""
 
 
 def _shortened(text: str, chars_max: int) -> str:

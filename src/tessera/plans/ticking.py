@@ -6,7 +6,9 @@ import re
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Final
 
@@ -27,8 +29,8 @@ def ticked(content: bytes, source: Source, is_task: IsTask, brief_of: BriefOf = 
     """Check off one item in a plan file, and return the file's new content.
 
     `source` identifies the item, and `brief_of` tells it apart from items with the same title. A parent's
-    checkbox is ticked too, once all of its nested items are finished. An item that has no checkbox, or is
-    already marked, is left unchanged.
+    checkbox is ticked too, once all of its nested items are finished. For a section, the checkboxes of its
+    steps are ticked. An item that has no checkbox, or is already marked, is left unchanged.
 
     Raises `InvalidRequest` if the plan cannot be parsed or no longer contains the item.
     """
@@ -41,8 +43,9 @@ def ticked(content: bytes, source: Source, is_task: IsTask, brief_of: BriefOf = 
     text, encode = _exact_text(content, source)
     starts = [0, *(end.end() for end in _LINE_END.finditer(text))]
     for item in _finished_with(plan, _find(plan, source, is_task, brief_of)):
-        if item.box is not None and _BOX.match(text, (at := starts[item.place.line - 1] + item.box) - 1):
-            text = f"{text[:at]}x{text[at + 1 :]}"
+        for line, column in [*item.step_boxes, *([(item.place.line, item.box)] if item.box else [])]:
+            if _BOX.match(text, (at := starts[line - 1] + column) - 1):
+                text = f"{text[:at]}x{text[at + 1 :]}"
     return encode(text)
 
 
@@ -98,10 +101,23 @@ def _find(plan: Plan, source: Source, is_task: IsTask, brief_of: BriefOf) -> Ite
     Match by id. If that fails, the item may have moved, which changes its id. Then accept an item with the
     same title, provided that its new id does not belong to another task. Exactly one item must match.
     """
-    named = (each for each in identity.named_sources(plan, source.file) if each[2].title == source.title)
-    same_title = namesakes.renumbered(plan, named, brief_of)
-    found = [item for item, other in same_title.items() if other.id == source.id]
-    found = found or [item for item, other in same_title.items() if not is_task(other.id)]
+    same_title: list[tuple[Item, Source]] = []
+    for items, verbatim in product(
+        (plan.items, plan.list_items), (False, True)
+    ):  # earlier releases come last
+        named = identity.named_sources(replace(plan, items=items), source.file, verbatim=verbatim)
+        same_title += namesakes.renumbered(
+            plan, (each for each in named if each[2].title == source.title), brief_of
+        ).items()
+        if found := [item for item, other in same_title if other.id == source.id]:
+            break
+    else:
+        lines = {item.place.line for item, other in same_title if is_task(other.id)}
+        found = list(
+            {
+                item.place.line: item for item, _ in reversed(same_title) if item.place.line not in lines
+            }.values()
+        )
     if len(found) != 1:
         raise InvalidRequest(
             f"cannot find the task's checkbox in {source.file}: its line was reworded or removed. If the "

@@ -24,21 +24,39 @@ _STATE_WORDS: Final = {
     "待办, 进行中, 未着手, 進行中, 할 일, 진행 중",
     DONE: "done, closed, complete, completed, finished, resolved, fixed, merged, shipped, released, "
     "deployed, delivered, implemented, erledigt, fertig, abgeschlossen, geschlossen, terminé, terminée, "
-    "terminés, fait, fini, hecho, terminado, finalizado, finalizada, completado, cerrado, feito, "
+    "terminés, fait, fini, hecho, terminado, finalizado, finalizada, completado, completada, "
+    " cerrado, feito, "
     "concluído, concluido, concluída, fatto, completato, klaar, gereed, afgerond, klart, færdig, ferdig, "
     "valmis, zrobione, gotowe, hotovo, kész, bitti, selesai, готово, сделано, выполнено, закрыт, "
     "完成, 已完成, 完了, 완료",
     DROPPED: "cancelled, canceled, dropped, rejected, declined, duplicate, invalid, obsolete, abandoned, "
     "wont do, wont fix, wontfix, will not do, not doing, not planned, cannot reproduce, skipped, deleted, "
-    "removed, tombstone, archive, archived, trash, verworfen, abgebrochen, annulé, cancelado",
-    DEFERRED: "deferred, postponed, on hold, paused, icebox, someday",
-    BLOCKED: "blocked",
+    "removed, tombstone, archive, archived, trash, verworfen, abgebrochen, annulé, cancelado, "
+    "cancelada, отменено, 已取消",
+    DEFERRED: "deferred, postponed, on hold, paused, icebox, someday, zurückgestellt, reporté, "
+    "aplazado, adiado, отложено, 暂缓, 保留",
+    BLOCKED: "blocked, blockiert, bloqué, bloqueado, заблокировано, 阻塞",
     IN_REVIEW: "review, in review, code review, in code review, under review, needs review, ready for review",
 }
 _STATES: Final = {word: state for state, words in _STATE_WORDS.items() for word in words.split(", ")}
 _QUALIFIERS: Final = frozenset(
     {"not", "be", "get", "almost", "nearly", "partly", "partially", "half", "longer", "nicht"}
 )
+# Words that often describe the subject of a task instead of its state, as in "List orders (closed)".
+_AMBIGUOUS: Final = re.compile(
+    "open|opened|new|active|ready|next|tasks|bugs|closed|resolved|fixed|merged|released|deployed|delivered|"
+    "rejected|declined|duplicate|invalid|deleted|removed|archived?|trash|review|code review"
+)
+_EMOJI: Final = "\u23e9-\u23fa\u2600-\u27bf\u2b1b-\u2b55\ufe0f\U0001f300-\U0001faff"
+_BRACKETED: Final = r"[(\[\uff08](?P<tag>[^()\[\]]{1,80})[)\]\uff09]"
+_END: Final = rf"(?: ?\([\d/. -]{{6,10}}\))?[\s*_`{_EMOJI}]*+$"  # perhaps with a date
+_TAGS: Final = (
+    re.compile(rf"{_BRACKETED}{_END}"),
+    re.compile(rf"(?: -{{1,2}} |[\u2013\u2014]|(?P<emoji>[{_EMOJI}]))(?P<tag>[\w '*/%-]{{1,40}}?){_END}"),
+    re.compile(rf"^[\s*_`{_EMOJI}]*+{_BRACKETED}"),
+    re.compile(rf"^[\s*_`{_EMOJI}]*+(?P<tag>[A-Z ']{{3,20}}):"),
+)
+_TAG_NOTE: Final = re.compile(r"[:;,\u2013\u2014]| - |(?<=(?i:deferred)) ")
 _PRIORITY_WORDS: Final = {
     3: "blocker",
     2: "highest, urgent, critical, very high, p0",
@@ -68,6 +86,17 @@ def likely_state_of(name: str) -> str | None:
         return None
     ends = (words[0], " ".join(words[:2]), words[-1])
     return next((state for state in map(_STATES.get, ends) if state in (DONE, DROPPED, *HELD)), None)
+
+
+def split_tag(title: str) -> tuple[str, str | None]:
+    """Return a title without a status such as "(in progress)" or "[DEFERRED]", and that status or None."""
+    for found in filter(None, (pattern.search(title) for pattern in _TAGS)):
+        tag = _TAG_NOTE.split(found["tag"], 1)[0]
+        is_marked = tag.isupper() or found.groupdict().get("emoji")
+        if (state := state_of(tag)) and (is_marked or not _AMBIGUOUS.fullmatch(_words(tag))):
+            is_partial = re.search(r"(?<!100)%|^\d+/\d+ ", tag)  # "80% complete"
+            return (title[: found.start()] + title[found.end() :]).strip(), OPEN if is_partial else state
+    return title, None
 
 
 def priority_of(name: str) -> int | None:

@@ -19,7 +19,7 @@ from tessera.user_tasks import stored
 from tessera.user_tasks.chains import Chain, Snapshot
 from tessera.user_tasks.names import (
     LANDING_QUEUE_SUFFIX,
-    REPLACED,
+    LEFT_PLAN,
     derived_id,
     next_round_id,
     original_id,
@@ -133,7 +133,7 @@ class Loader:
             step.requeued_as = None if current is step else current.task_id
         members = {step.task_id: step for _, step in sorted(self.steps.items())}
         unresolved = {name for name, step in members.items() if step.row.cancel_reason is None}
-        replaced = {name for name, step in members.items() if step.row.cancel_reason == REPLACED}
+        replaced = {name for name, step in members.items() if step.row.cancel_reason in LEFT_PLAN}
         snapshot = Snapshot(
             [(step, step.requeued_as) for step in members.values()], self.outcomes, unresolved
         )

@@ -15,6 +15,8 @@ POLLING_QUEUE_SUFFIX: Final = ".forge"
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.
 JOIN_KIND: Final = "tessera.join"
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
+CLOSED_IN_PLAN: Final = "Its item in the plan is no longer open"
+LEFT_PLAN: Final = (REPLACED, CLOSED_IN_PLAN)  # tasks that were cancelled for these reasons are not reported
 WITHDRAWN: Final = "The issue was closed or lost its label."  # a note on the issue's task
 TASK_ID_CHARS_MAX: Final = 128
 _REWORK: Final = re.compile(r"again(\d{1,9}):(.+)")

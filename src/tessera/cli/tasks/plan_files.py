@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _TASK_FIELDS: Final = frozenset({"queue", "kind", "brief"})
 _BOX: Final = r"(?:[-*+]|\d+[.)]) \[[ xX]\] "
-_LIST_ITEM: Final = re.compile(r"^(?:[-*+] |\d+[.)] |\|[ :]*-)", re.MULTILINE)
+_LIST_ITEM: Final = re.compile(r"^(?:[-*+] |\d+[.)] |\|[ :]*-|##+ |<task)", re.MULTILINE)
 _MARKDOWN_START: Final = re.compile(rf"#+ |---\s|<!--|[-*+] |{_BOX}|\[[ xX]\] +\w")
 _CHECKLIST: Final = re.compile(rf'[^"]*?^{_BOX}', re.MULTILINE)  # not inside a quoted cell
 # Two lines of words. A column name is shorter, and a title is followed by an empty row or by a header.
@@ -41,6 +41,8 @@ def is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
     Only the file's name and its beginning are examined.
     """
     head = file.text.beginning.lstrip()
+    if head.startswith("```"):
+        return True
     if file.name.lower().endswith((".md", ".markdown")):
         return not _has_task_fields(head)
     if format := structured.recognize(head):
@@ -74,10 +76,12 @@ def enqueue(
     store: Tessera, emit: Any, plan: Plan, name: str, defaults: Mapping[str, str], *, dry_run: bool
 ) -> None:
     """Store the open items of a plan and print their ids, or only describe them if `dry_run` is set."""
+    from tessera.cli.common import plan_readings
     from tessera.plans import preview, storing, tasks
 
     if "queue" not in defaults:
         raise click.UsageError(f"{name} is a plan ({plan.format}): pass --queue to choose its queue")
+    plan = plan_readings.settled(plan)
     for item in plan.items:
         item.effect_class = item.effect_class or defaults.get("effect_class")
     planned = tasks.of(plan, defaults["queue"], defaults.get("kind", "task"))
@@ -89,13 +93,13 @@ def enqueue(
     for task in planned:  # workers may rely on an export's fields being in the brief
         task.request["brief"] = {**task.item.record, **task.request["brief"]}
     if dry_run:
-        counts = storing.compare(store, planned, defaults["queue"])
+        counts = storing.compare(store, plan, planned, defaults["queue"])
         if options.wants_json():
             emit({"tasks": [task.request for task in planned]})
         else:
             click.echo(preview.tree(plan, planned, counts))
     else:
-        counts = storing.store(store, planned)
+        counts = storing.store(store, plan, planned, defaults["queue"])
         for warning in preview.warnings(plan):
             click.echo(warning, err=True)
     click.echo(preview.summary(name, plan, planned, counts), err=True)

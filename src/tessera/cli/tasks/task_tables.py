@@ -209,6 +209,12 @@ def _integer(cell: str) -> int:
     return int(found[1])
 
 
+def _duration(cell: str) -> float:
+    if re.fullmatch(r"[1-9]\d{0,2},\d{3}", cell):
+        raise ValueError(f"the comma in {cell!r} is ambiguous: write a decimal point, or no separator")
+    return seconds(re.sub(r"^(\d+),(?=\d)", r"\1.", cell))
+
+
 def _brief(cell: str) -> dict[str, Any]:
     try:
         brief = document(cell)
@@ -221,7 +227,7 @@ def _brief(cell: str) -> dict[str, Any]:
 
 _READERS: Final[dict[str, Any]] = {
     "priority": _integer,
-    "delay_seconds": seconds,
+    "delay_seconds": _duration,
     "brief": _brief,
     "depends_on": lambda cell: [task_id for task_id in _BETWEEN_IDS.split(cell) if task_id],
 }

@@ -20,15 +20,20 @@ INTERRUPTED: Final = 130
 
 
 @click.command()
-@click.argument("goal")
+@click.argument("goal", required=False)
+@click.option(
+    "--from",
+    "document",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Convert this document to a plan. GOAL can add instructions.",
+)
 @click.option(
     "--output",
     "-o",
-    default="PLAN.md",
-    show_default=True,
     metavar="FILE",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Where to write the plan.",
+    help="Where to write the plan.  [default: PLAN.md, or NAME.tasks.md for --from NAME.md]",
 )
 @click.option("--force", is_flag=True, help="Replace the file if it exists.")
 @click.option("--agent", metavar="PROGRAM", help="The agent program.  [default: the first in swarm.toml]")
@@ -38,7 +43,15 @@ INTERRUPTED: Final = 130
 )
 @click.option("--task-tokens", type=click.IntRange(min=1), metavar="N", help="Token limit.")
 @options.takes_url
-def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **overrides: Any) -> None:
+def plan(
+    url: str,
+    goal: str | None,
+    document: Path | None,
+    output: Path | None,
+    force: bool,
+    agent: str | None,
+    **overrides: Any,
+) -> None:
     """Have an agent study the repository and write a plan.
 
     The plan is a Markdown checklist of tasks. It gives each task's dependencies, and the paths to lock while
@@ -56,17 +69,24 @@ def plan(url: str, goal: str, output: Path, force: bool, agent: str | None, **ov
     Example:
       tessera plan "Export reports as CSV"
       tessera up PLAN.md
+      tessera plan --from docs/design.md
     """
     from tessera.core.errors import InvalidRequest
+    from tessera.plans import reading
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
-    from tessera.swarm.planning import drafts
+    from tessera.swarm.planning import drafts, prompt
     from tessera.swarm.planning.planner import Planner
     from tessera.swarm.runners.choices import choices_of
     from tessera.swarm.supervisor.progress import say
 
+    if document is not None:
+        goal = prompt.conversion(document.name, reading.text_of(document), goal)
+    if goal is None:
+        raise click.UsageError("give a GOAL, or pass --from FILE")
     if not goal.strip() or (agent is not None and not agent.strip()):
         raise click.UsageError("GOAL and --agent cannot be empty")
+    output = output or Path(f"{document.stem}.tasks.md" if document else "PLAN.md")
     if os.path.lexists(output) and not force:
         raise InvalidRequest(f"{output} already exists: choose another file with --output, or pass --force")
     if not (output.parent.is_dir() and os.access(output.parent, os.W_OK)):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from tessera.cli.common import options
+from tessera.cli.common import options, plan_readings
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.safe_text import visible
 from tessera.library import Tessera
@@ -40,12 +40,14 @@ class PlanFile:
         """
         self._path = path
         self._queue = queue
+        plan = reading.read(path, format, encoding)
+        plan.is_sequential |= sequential
+        self._plan = plan_readings.settled(plan)
         self._flags = [
-            *(("--format", format) if format else ()),
+            *(("--format", self._plan.given_format) if self._plan.given_format else ()),
             *(("--encoding", encoding) if encoding else ()),
             *(("--sequential",) if sequential else ()),
         ]
-        self._plan = reading.read(path, format, encoding)
         self._plan.is_sequential |= sequential
         root = identity.repository_of(path.resolve())
         if checkout is not None and root is not None and root not in checkout.directories():
@@ -70,7 +72,7 @@ class PlanFile:
         counts = None
         try:
             with suppress(NotFound), options.opened(url, key, makes=False, retries=1) as store:
-                counts = storing.compare(store, self.tasks, self._queue)
+                counts = storing.compare(store, self._plan, self.tasks, self._queue)
                 self._count_unlanded(store, counts, advice)
         except TesseraError as error:
             click.echo(f"warning: all tasks are shown as new, because the store is unavailable: {error}")
@@ -80,7 +82,7 @@ class PlanFile:
 
     def store(self, store: Tessera, advice: Advice, say: Callable[[str], object]) -> None:
         """Store the tasks, and report how many are new."""
-        counts = storing.store(store, self.tasks, self._queue)
+        counts = storing.store(store, self._plan, self.tasks, self._queue)
         self._count_unlanded(store, counts, advice)
         say(preview.summary(str(self._path), self._plan, self.tasks, counts))
         for line in (*preview.warnings(self._plan), *_unlisted(counts, advice)):
@@ -112,12 +114,10 @@ def surroundings(url: str) -> tuple[config.Swarm | None, str]:
     The URL is the one that `tessera up` would use without `--dry-run`. The settings are None if there is no
     `swarm.toml`. Nothing is created.
     """
-    try:
-        checkout = Checkout(Path.cwd())
-    except InvalidRequest:
-        return None, url
-    file = checkout.root / config.FILE
-    return config.read(file) if file.exists() else None, default_store.find(checkout, url)
+    file = (identity.repository_of(Path.cwd()) or Path.cwd()) / config.FILE
+    with suppress(InvalidRequest):  # there may be no repository yet, or no commit
+        url = default_store.find(Checkout(Path.cwd()), url)
+    return config.read(file) if file.exists() else None, url
 
 
 def _unlisted(counts: storing.Counts, advice: Advice) -> Iterator[str]:

@@ -20,7 +20,7 @@ from tessera.triage.models import FoundTask
 from tessera.user_tasks import stored
 from tessera.user_tasks.chains import Chain, Snapshot
 from tessera.user_tasks.chains import Status as Status
-from tessera.user_tasks.names import REPLACED
+from tessera.user_tasks.names import LEFT_PLAN
 
 UNFINISHED: Final = (Status.BLOCKED, Status.WAITING, Status.TO_DO)
 
@@ -96,7 +96,7 @@ def _chains(store: Tessera, queue: str, landings: str) -> list[Chain[FoundTask]]
         for task in find_all(store, name, state="dead", unresolved=True)
     }
     replaced = {
-        task.task_id for task in tasks_in(store, queue, "cancelled") if task.cancel_reason == REPLACED
+        task.task_id for task in tasks_in(store, queue, "cancelled") if task.cancel_reason in LEFT_PLAN
     }
     outcomes = {
         task.task_id: stored.outcome_in(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import InvalidRequest
-from tessera.plans import preview, reading, tasks
+from tessera.plans import doubts, preview, reading, tasks
 from tessera.swarm.config import Swarm
 from tessera.swarm.supervisor import validation
 
@@ -16,7 +16,7 @@ def validate(swarm: Swarm, draft: Path, allow_warnings: bool) -> None:
 
     Warnings from parsing the plan also count as errors, unless `allow_warnings` is set.
     """
-    plan = reading.read(draft)
+    plan = doubts.settled(reading.read(draft))
     if not any(item.is_open and item.box is not None for item in plan.items):
         raise InvalidRequest(f"{draft}:1: the plan has no open task. Start each task with `- [ ]`")
     planned = tasks.of(plan, swarm.queues[0])

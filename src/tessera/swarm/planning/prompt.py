@@ -33,6 +33,11 @@ Your final message must be the complete plan in Markdown, and nothing else. Use 
 The goal:
 
 """
+_CONVERSION: Final = """\
+Convert the document below, {name}, to that format. Keep its scope and its order, and leave out work that it
+marks as finished, cancelled or deferred. The steps and acceptance criteria of one change belong to one task.
+The agents will not see the document, so copy the details that each task needs. Text between the title and the
+first task reaches all of them."""
 _BOX: Final = re.compile(r"^ *(?:[-*+]|\d+[.)]) +\[.\]", re.MULTILINE)
 _HEADING: Final = re.compile(r"^#+ ", re.MULTILINE)
 _FENCE: Final = re.compile(r"^(`{3,}|~{3,})[ \w]*\n", re.MULTILINE)
@@ -41,6 +46,13 @@ _FENCE: Final = re.compile(r"^(`{3,}|~{3,})[ \w]*\n", re.MULTILINE)
 def first(goal: str) -> str:
     """Return the prompt that asks for a plan."""
     return _INSTRUCTIONS + goal
+
+
+def conversion(name: str, text: str, wishes: str | None) -> str:
+    """Return the goal of converting the document `name` to a plan. `wishes` is the user's own text."""
+    return "\n\n".join(
+        filter(None, [_CONVERSION.format(name=name), wishes, f"<document>\n{text}\n</document>"])
+    )
 
 
 def correction(problem: str) -> str:

@@ -1,68 +1,90 @@
-"""Read plans written in Markdown or plain text, and detect their format from the content."""
+"""Read plans written in Markdown or plain text."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.plans.formats.markdown import (
+    background,
     backlog,
     bullets,
     checklist,
+    detection,
+    elements,
+    items,
     kiro,
     lines,
     openspec,
     ralph,
+    sections,
     spec_kit,
     steps,
     tables,
-    task_headings,
+    todos,
+    whole,
 )
 from tessera.plans.formats.markdown.backlog import read_directory
 from tessera.plans.formats.markdown.document import Document
 from tessera.plans.formats.markdown.outline import parse
-from tessera.plans.model import Place, Plan
+from tessera.plans.model import Item, Place, Plan, Remark
 from tessera.plans.references import hold_dependents
 
 __all__ = ["FORMATS", "read", "read_directory"]
 
-# How to recognize and read each format, most specific first.
-_READERS: Final[dict[str, tuple[Callable[[Document], bool], Callable[[Document], Plan]]]] = {
-    module.NAME: (module.matches, module.read)
+_READERS: Final[dict[str, Callable[[Document], Plan]]] = {
+    module.NAME: module.read
     for module in (
         *(backlog, spec_kit, kiro, steps, openspec, ralph, checklist),
-        *(task_headings, tables, lines, bullets),
+        *(sections, todos, elements, tables, lines, bullets, whole),
     )
 }
 FORMATS: Final = tuple(_READERS)
+_SELF_CONTAINED: Final = (backlog.NAME, whole.NAME)  # the task is the whole file
+_WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, lines.NAME)
 _NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
 
 
 def read(text: str, file: str, format: str | None = None) -> Plan:
     """Parse the Markdown or plain-text plan in `text`.
 
-    `format` is one of `FORMATS`, and is detected by default. Raise `InvalidRequest` if `text` has no list of
-    tasks or cannot be parsed.
+    `format` is one of `FORMATS`, optionally followed by a colon and the only heading to read below. By
+    default it is detected, and the plan may have `doubts`. Raise `InvalidRequest` if `text` cannot be parsed.
     """
     document = parse(text, file)
-    name = format or next((name for name, (matches, _) in _READERS.items() if matches(document)), None)
-    if name is None:
-        raise InvalidRequest(
-            f"{file}:1: this looks like a document, not a list of tasks. Write each task as '- [ ] text', "
-            f"or pass --format {bullets.NAME} or --format {lines.NAME} to make every bullet or line a task."
-        )
-    plan = _READERS[name][1](document)
-    if name != backlog.NAME:
-        plan.remarks += document.remarks
+    name, _, heading = (chosen := format or detection.format_of(document)).partition(":")
+    part = document.below(heading) if heading else document
+    if heading and not (part.sections[1:] or part.entries or part.tables):
+        raise InvalidRequest(f"{file}: there is no list or section below a heading {heading!r}")
+    plan = _READERS[name](part)
+    plan.format = chosen
+    plan.remarks += document.remarks if name not in _SELF_CONTAINED else ()
+    if format is None:
+        plan.doubts = document.doubts
+    plan.remarks += (Remark(doubt.place, doubt.cause, format is not None) for doubt in document.doubts)
+    if name not in _WITHOUT_BACKGROUND:
+        background.attach(document, plan.items)
+    if any(item.spans for item in plan.items):
+        plan.list_items = _list_items(replace(document, remarks=[], doubts=[]))
     hold_dependents(plan)
     if document.is_sequential is None:
+        plan.is_sequential |= bool(heading) and all(each.marker[:1].isdigit() for each in part.entries[:1])
         plan.unordered_steps = _unordered_steps(document, plan)
     else:
         plan.is_sequential = document.is_sequential
     plan.remarks.sort(key=lambda remark: remark.place.line)
     return plan
+
+
+def _list_items(document: Document) -> list[Item]:
+    """Return an item for each checkbox, or else for each row, line or bullet."""
+    name = detection.list_format(document)
+    if name in (openspec.NAME, ralph.NAME, checklist.NAME):
+        return items.finish(document, items.of_boxes(document))
+    return _READERS[name](document).items if name else []
 
 
 def _unordered_steps(document: Document, plan: Plan) -> Place | None:

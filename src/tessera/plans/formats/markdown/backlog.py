@@ -66,8 +66,8 @@ def _plan(files: list[tuple[str, list[str]]]) -> Plan:
     for item, fields in found:
         if by_id[_number(item.key or "")] is not item and item.skipped:
             item.key = None  # the id of an archived task is reused
-        item.after += (by_id.get(_number(name), name) for name in _texts(fields, "dependencies"))
-        for name in _texts(fields, "parent_task_id"):
+        item.after += (by_id.get(_number(name), name) for name in front_matter.texts(fields, "dependencies"))
+        for name in front_matter.texts(fields, "parent_task_id"):
             parent = by_id.get(_number(name))
             if parent and _number(item.key or "").startswith(f"{_number(name)}."):
                 item.parent = parent
@@ -87,7 +87,7 @@ def _task(name: str, lines: list[str], remarks: list[Remark]) -> tuple[Item, dic
     start = front_matter.length(lines)
     fields = front_matter.fields(lines[:start], name)
     key, title, status, priority = (
-        " ".join(_texts(fields, field)) for field in ("id", "title", "status", "priority")
+        front_matter.text(fields, field) for field in ("id", "title", "status", "priority")
     )
     if not title:
         raise InvalidRequest(f"{name}:1: this Backlog.md task has no title. Add one to its front matter.")
@@ -102,13 +102,6 @@ def _task(name: str, lines: list[str], remarks: list[Remark]) -> tuple[Item, dic
     return item, fields
 
 
-def _texts(fields: dict[str, Any], name: str) -> list[str]:
-    value = fields.get(name)
-    return [
-        text for text in (value if isinstance(value, list) else [value]) if text and isinstance(text, str)
-    ]
-
-
 def _number(key: str) -> str:
     """Return an id without its prefix and leading zeros, such as "7.1" for "TASK-007.01"."""
     prefix = "draft" if key.lower().startswith("draft") else ""
@@ -117,7 +110,7 @@ def _number(key: str) -> str:
 
 def _ordinal(fields: dict[str, Any]) -> float:
     try:
-        return float("".join(_texts(fields, "ordinal")))
+        return float(front_matter.text(fields, "ordinal"))
     except ValueError:
         return math.inf
 

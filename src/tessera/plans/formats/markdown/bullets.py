@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from typing import Final
 
-from tessera.plans.formats.markdown import items, marks
+from tessera.plans.formats.markdown import headings, items, marks, phases
 from tessera.plans.formats.markdown.document import Document, Entry, Section
 from tessera.plans.model import DONE, Item, Plan
 
 NAME: Final = "bullets"
 _ANCHOR: Final = re.compile(r"\[[^\]]*\]\(#[^)]*\)")
+_FIELD: Final = re.compile(r"[*_]{0,2}([^\W\d_][\w ]{1,20})[*_]{0,2}:")
+_EXPLAINING: Final = (headings.Role.BACKGROUND, headings.Role.CRITERIA)
 _PROSE_LINES_MAX: Final = 30
 _NOTES: Final = ("notes", "references", "links", "see also", "legend", "contents", "table of contents")
 
@@ -44,7 +47,28 @@ def read(document: Document) -> Plan:
     if prose := _prose(document):
         text = f"Every top-level bullet is read as a task. Other lines ignored: {len(prose)}, from here."
         document.remark(prose[0], text, is_warning=True)
-    return Plan(NAME, items.finish(document, found))
+    plan = Plan(NAME, items.finish(document, found))
+    plan.items += phases.order(document, plan.items)
+    return plan
+
+
+def are_details(document: Document) -> bool:
+    """Return True if the bullets seem to describe their headings, as fields or beside a description."""
+    top = [entry for entry in document.entries if entry.parent is None]
+    fields = {(entry.section, field[1]) for entry in top if (field := _FIELD.match(entry.text))}
+    names = Counter(name for _, name in fields)
+    holding = {entry.section for entry in top if entry.section.level > 1}
+    described = sum(any(not _is_label(document, line) for line in each.prose) for each in holding)
+    is_explained = any(next(headings.roles_above(entry), None) in _EXPLAINING for entry in top)
+    is_illustrated = (
+        len(holding) > 1 and bool(document.code or document.tables) and not headings.is_list(document)
+    )
+    return (
+        is_explained
+        or is_illustrated
+        or 2 * described > len(holding) > 1
+        or max(names.values(), default=0) > max(1, len(holding) / 2)
+    )
 
 
 def _why_skipped(item: Item) -> str | None:
@@ -81,4 +105,8 @@ def _prose(document: Document) -> list[int]:
     A line that ends in a colon is treated as a label, and left out.
     """
     lines = (line for section in document.sections for line in section.prose if line not in document.code)
-    return [line for line in lines if not document.lines[line].rstrip("* ").endswith(":")]
+    return [line for line in lines if not _is_label(document, line)]
+
+
+def _is_label(document: Document, line: int) -> bool:
+    return document.lines[line].rstrip("* ").endswith(":")

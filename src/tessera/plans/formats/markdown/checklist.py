@@ -2,13 +2,28 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
-from tessera.plans.formats.markdown import items, lines, marks, prose, tables
-from tessera.plans.formats.markdown.document import Document
-from tessera.plans.model import DONE, Plan
+from tessera.plans import numbering
+from tessera.plans.formats.markdown import (
+    headings,
+    items,
+    lines,
+    marks,
+    phases,
+    prose,
+    sections,
+    series,
+    tables,
+)
+from tessera.plans.formats.markdown.document import Document, Entry, Section
+from tessera.plans.formats.markdown.headings import Role
+from tessera.plans.model import CRITERION, DONE, Item, Plan
+from tessera.plans.numbering import Kind
 
 NAME: Final = "checklist"
+_UNNUMBERED_TASK: Final = re.compile(r"[*_]{0,2}Task[*_]{0,2}:")
 
 
 def matches(document: Document) -> bool:
@@ -23,15 +38,76 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return a plan with one task for each checkbox. A task waits for the tasks nested under it."""
-    found = items.of_boxes(document)
-    items.report_ignored(document, found)
+    """Return a plan with one task for each checkbox.
+
+    A task waits for the tasks nested under it. Below an item such as "Task 2", they are its steps instead.
+    """
+    found = items.of_boxes(document, has_steps=lambda entry: entry.mark == "" and _is_one_change(entry.text))
+    items.report_ignored(document, found, has_notes=headings.is_design(document))
     tables.report_ignored(document)
     if _has_plain_lines(document):
         line = next(section.prose[0] for section in document.sections if section.prose)
         document.remark(line, "Lines without a checkbox are not tasks in this file.", is_warning=True)
     prose.attach_to_lone_items(document, found)
-    return Plan(NAME, items.finish(document, found))
+    _skip_criteria(document, found)
+    placed = _place_summaries(document, found)
+    plan = Plan(NAME, items.finish(document, found))
+    plan.is_sequential = _is_ordered(document, found)
+    plan.items += phases.order(document, plan.items, placed)
+    return plan
+
+
+def _is_one_change(title: str) -> bool:
+    number = numbering.split(title)
+    is_id = number is not None and number.label in ("t", "us")  # these only name an item
+    return bool(
+        _UNNUMBERED_TASK.match(title) or (number and number.kind in (Kind.TASK, Kind.STEP) and not is_id)
+    )
+
+
+def _is_ordered(document: Document, found: dict[Entry, Item]) -> bool:
+    """Return True if the items are the successive steps of one change, and state no order of their own."""
+    if any(item.after or item.given_key or item.alone for item in found.values()):
+        return False
+    titles = [entry.text for entry, item in found.items() if not item.is_group and not item.parent]
+    ordered = sum(
+        _is_one_change(title)
+        or number.kind is Kind.PHASE
+        or (not number.label and not number.value.isdigit())
+        for title in titles
+        if (number := numbering.split(title) or numbering.Number("", "0", title))
+    )
+    return (len(titles) > 1 and 2 * ordered > len(titles)) or (
+        not headings.is_list(document) and (headings.is_design(document) or headings.has_tracker(document))
+    )
+
+
+def _skip_criteria(document: Document, found: dict[Entry, Item]) -> None:
+    """Skip checkboxes such as acceptance criteria, unless the file has no others."""
+    is_design = headings.is_design(document) and not headings.is_list(document)
+    roles = (Role.CRITERIA, Role.CHECKS) if is_design else (Role.CRITERIA,)
+    criteria = [
+        item
+        for entry, item in found.items()
+        if next(headings.roles_above(entry), None) in roles and not numbering.split(entry.text)
+    ]
+    if len(criteria) < len(found) and (unticked := [item for item in criteria if item.is_open]):
+        text = f"Criteria are background for the tasks ({len(unticked)}, from here). Move one to run it."
+        document.remark(unticked[0].place.line - 1, text, is_warning=True)
+        for item in unticked:
+            item.skipped = CRITERION
+
+
+def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item, Section]:
+    """Map each checkbox that stands for a phase to that phase. Skip it if the phase has a checklist."""
+    named = [each for each in document.sections if phases.is_phase(each.title) and not each.is_title]
+    placed = {}
+    for section, boxes in sections.tracking_boxes(document, named).items():
+        for item in filter(None, map(found.get, boxes)):
+            placed[item] = section
+            if any(map(series.is_work, series.boxes_in(document, section))):
+                item.skipped = item.skipped or "its section lists the tasks"
+    return placed
 
 
 def _has_plain_lines(document: Document) -> bool:

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from bisect import bisect
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from tessera.plans.model import Place, Remark
+from tessera.plans.model import Doubt, Place, Remark
+
+
+def words(text: str) -> str:
+    """Return a text's words in lower case, without punctuation, emphasis or emoji."""
+    return " ".join(re.findall(r"[^\W_]+", text.lower()))
 
 
 def split_lines(text: str) -> list[str]:
@@ -23,11 +29,23 @@ class Section:
     path: tuple[str, ...]  # the enclosing headings, and its own
     parent: Section | None = None
     prose: list[int] = field(default_factory=list)
+    children: list[Section] = field(default_factory=list)
+    end: int = 0  # the line after its last subsection
 
     @property
     def title(self) -> str:
         """The text of the section's heading."""
         return self.path[-1] if self.path else ""
+
+    @property
+    def is_title(self) -> bool:
+        """True if this is the file's first heading, and all other headings are below it."""
+        return self.level == 1 and self.parent is not None and len(self.parent.children) == 1
+
+    @property
+    def lineage(self) -> list[Section]:
+        """This section and those that contain it, innermost first."""
+        return [self, *(self.parent.lineage if self.parent else ())]
 
 
 @dataclass(eq=False)
@@ -69,7 +87,9 @@ class Document:
     tables: list[Table] = field(default_factory=list)
     code: set[int] = field(default_factory=set)  # lines in fenced blocks
     comments: set[int] = field(default_factory=set)
+    attached: set[int] = field(default_factory=set)  # loose lines that have become part of an item's text
     remarks: list[Remark] = field(default_factory=list)
+    doubts: list[Doubt] = field(default_factory=list)
     is_sequential: bool | None = None  # as declared in the front matter or a comment
 
     @cached_property
@@ -86,6 +106,23 @@ class Document:
     def has_commented_list(self) -> bool:
         """True if any HTML comment in the file contains a bullet."""
         return any(self.lines[line].lstrip().startswith(("- ", "* ")) for line in self.comments)
+
+    def below(self, heading: str) -> Document:
+        """Return a copy with only the subsections, lists and tables that are below a heading or label."""
+
+        def is_below(*titles: str | None) -> bool:
+            return any(words(title or "") == words(heading) for title in titles)
+
+        return replace(
+            self,
+            sections=[self.sections[0], *(each for each in self.sections if is_below(*each.path[:-1]))],
+            entries=[each for each in self.entries if is_below(*each.section.path, each.label)],
+            tables=[each for each in self.tables if is_below(*each.section.path)],
+        )
+
+    def section_at(self, line: int) -> Section:
+        """Return the innermost section that contains a line."""
+        return self.sections[max(0, bisect(self.sections, line, key=lambda section: section.line) - 1)]
 
     def place(self, line: int) -> Place:
         """Return the file name and 1-based line number for the 0-based index `line`."""

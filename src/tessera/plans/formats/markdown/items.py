@@ -19,14 +19,23 @@ _WORD: Final = re.compile(r"\w")
 _of_heading: Final = lru_cache(maxsize=64)(marks.of_heading)
 
 
-def of_boxes(document: Document, of_box: Callable[[str], str | None] = marks.of_box) -> dict[Entry, Item]:
+def of_boxes(
+    document: Document,
+    of_box: Callable[[str], str | None] = marks.of_box,
+    has_steps: Callable[[Entry], bool] = lambda _: False,
+) -> dict[Entry, Item]:
     """Return a plan item for each checkbox, and for each plain bullet with checkboxes under it.
 
-    The plain bullets become groups: items that contain tasks but are not work themselves.
+    The plain bullets become groups: items that contain tasks but are not work themselves. The checkboxes
+    under an entry for which `has_steps` is True become its body.
     """
+    owners: dict[Entry, Entry] = {}
+    for step in document.entries:
+        if step.parent and (step.parent in owners or has_steps(step.parent)):
+            owners[step] = owners.get(step.parent, step.parent)
     chosen: set[Entry] = set()
     for box in document.boxes:
-        entry: Entry | None = box
+        entry: Entry | None = None if box in owners else box
         while entry and entry not in chosen:
             chosen.add(entry)
             entry = entry.parent
@@ -39,7 +48,16 @@ def of_boxes(document: Document, of_box: Callable[[str], str | None] = marks.of_
             item.skipped = DROPPED
         elif _of_heading(item.title) == DEFERRED:
             item.skipped = DEFERRED
+    for step, owner in owners.items():
+        if step.mark is not None:
+            items[owner].spans.append(span_of(step))
+            items[owner].step_boxes += [(step.line + 1, step.box)] if step.box and not step.mark else []
     return items
+
+
+def span_of(entry: Entry) -> range:
+    """Return the numbers of a list entry's own lines, counted from 1."""
+    return range(entry.line + 1, max([entry.line, *entry.lines]) + 2)
 
 
 def of_entries(document: Document, chosen: Collection[Entry]) -> dict[Entry, Item]:
@@ -103,7 +121,7 @@ def _why_skipped(document: Document, entry: Entry, item: Item, by_box: str | Non
         return item.skipped or DONE
     if marks.is_struck(item.title):
         return DROPPED
-    reason = by_box or under_heading(item) or marks.of_text(item.title)
+    reason = by_box or under_heading(item) or marks.of_text(settings.stripped(item.title))
     if reason:
         cause = f"its checkbox is [{entry.mark}]" if by_box else f"its text or heading marks it as {reason}"
         advice = "Change it to [ ]" if by_box else "Remove that mark or move the item"

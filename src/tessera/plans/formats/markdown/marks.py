@@ -6,6 +6,7 @@ import re
 from typing import Final
 
 from tessera.plans import vocabulary
+from tessera.plans.formats.markdown.document import words as words
 from tessera.plans.model import DONE, DROPPED
 
 _TICKS: Final = "✅✔✓☑☒🗹"
@@ -15,7 +16,8 @@ _ABANDONED: Final = (
     r"rejected|abandoned|obsolete|out of scope|non goals|archived?|skipped|superseded|duplicate|declined"
 )
 _EXCLUDED: Final = (
-    r"(?:explicitly |currently |things |features )?(?:out(?:side)? of scope|non ?goals?|anti goals?|no plans|"
+    r"(?:explicitly |currently |things (?:that are )?|features )?"
+    r"(?:out(?:side)? of scope|non ?goals?|anti goals?|no plans|"
     r"not (?:in|on|part of) (?:the |this )?(?:plans?|scope|roadmap)|not (?:planned|doing|to do)|"
     r"(?:what )?(?:we )?(?:re not|are not|won t|will not) (?:do|doing|build|building|be implemented))"
     r"(?: (?:for|in|of|and|yet|future)\b.*)?"
@@ -25,6 +27,7 @@ _SUFFIX: Final = rf"(?: (?:{_NOUNS}|recently|today|so far|for now))?(?: v?\d[\d 
 _DONE_HEADING: Final = re.compile(rf"(?:\d+ )*(?:recently |already |what s )?(?:{_FINISHED}){_SUFFIX}")
 _DROPPED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:{_ABANDONED}|{_EXCLUDED}){_SUFFIX}")
 _DEFERRED_HEADING: Final = re.compile(rf"(?:\d+ )*(?:deferred|postponed|on hold|paused){_SUFFIX}")
+_NOT_STATES: Final = ("review", "code review", "removed", "deleted", "invalid")  # these can name work to do
 _REMARK: Final = re.compile(r"[(:;,.\u2013\u2014]| - | (?:in|on|to|by) ")  # starts a note after a status
 _DONE_TAG: Final = re.compile(
     rf"^(?:\*\*)?(?:[{_TICKS}]|:white_check_mark:|:heavy_check_mark:|DONE\b|"
@@ -33,11 +36,6 @@ _DONE_TAG: Final = re.compile(
 )
 _STRUCK: Final = re.compile(r"(?:\*\*)?(?:T?[\d.]++ )?~~[^~]++~~(?:\*\*)?\s*+(?:$|[^\w\s`]|[A-Z]{4})")
 _ASIDE: Final = re.compile(r"\([^()]*\)")
-
-
-def words(text: str) -> str:
-    """Return a text's words in lower case, without punctuation, emphasis or emoji."""
-    return " ".join(re.findall(r"[^\W_]+", text.lower()))
 
 
 def of_box(mark: str) -> str | None:
@@ -56,8 +54,9 @@ def is_struck(text: str) -> bool:
 
 
 def of_text(text: str) -> str | None:
-    """Return `DONE` for a title with a tag such as "✅", `DROPPED` if struck through, or else None."""
-    return DONE if _DONE_TAG.search(text) else DROPPED if is_struck(text) else None
+    """Return the reason to skip an item whose title is struck through or has a tag such as "✅", or None."""
+    state = DONE if _DONE_TAG.search(text) else DROPPED if is_struck(text) else vocabulary.split_tag(text)[1]
+    return None if state == vocabulary.OPEN else state
 
 
 def of_heading(title: str) -> str | None:
@@ -72,7 +71,10 @@ def of_heading(title: str) -> str | None:
         return DROPPED
     if _DEFERRED_HEADING.fullmatch(name):
         return vocabulary.DEFERRED
-    return DONE if vocabulary.state_of(name) == DONE else None
+    state = None if name in _NOT_STATES else vocabulary.state_of(name)
+    if state is None and (state := vocabulary.split_tag(title)[1]) == DONE:
+        return None  # an open checkbox in a finished phase is left-over work
+    return None if state == vocabulary.OPEN else state
 
 
 def of_status(status: str) -> str | None:

@@ -27,5 +27,5 @@ def matches(document: Document) -> bool:
 
 
 def read(document: Document) -> Plan:
-    """Return a plan with one task for each checkbox. The numbering does not create dependencies."""
+    """Return a plan with one task for each checkbox. They run in order, unless they state dependencies."""
     return replace(checklist.read(document), format=NAME)

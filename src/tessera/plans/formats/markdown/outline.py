@@ -55,7 +55,7 @@ class _Builder:
 
     def __init__(self, document: Document) -> None:
         self.document = document
-        self.section = Section(document.start, 0, ())
+        self.section = Section(document.start, 0, (), end=len(document.lines))
         document.sections.append(self.section)
         self.open: list[Entry] = []  # the list items that enclose the current token
         self.last: Entry | None = None  # the latest item, until text outside the list follows
@@ -100,12 +100,11 @@ class _Builder:
     def _heading(self, line: int, level: int, title: str) -> None:
         parent = self.section
         while parent.parent and parent.level >= level:
-            parent = parent.parent
-        self.section = Section(line, level, (*parent.path, title[:_HEADING_MAX]), parent)
+            parent.end, parent = line, parent.parent
+        self.section = Section(line, level, (*parent.path, title[:_HEADING_MAX]), parent, end=parent.end)
+        parent.children.append(self.section)
         self.document.sections.append(self.section)
         self.last = self.label = None
-        if _LOOSE_BOX.match(title) and title.startswith("[ ]"):
-            self.document.remark(line, "A checkbox in a heading is not a task. Use '- [ ]'.", is_warning=True)
 
     def _item(self, line: int) -> None:
         parent = self.open[-1] if self.open else None

@@ -34,6 +34,7 @@ def following(document: Document, items: dict[Entry, Item]) -> dict[Entry | Sect
 
 def attach(document: Document, item: Item, lines: list[int]) -> None:
     """Append lines to an item's text."""
+    document.attached.update(lines)
     item.body = "\n\n".join(filter(None, [item.body, document.text(lines)]))
 
 

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 from typing import Final
 
 from tessera.plans.formats.markdown import checklist, marks
 from tessera.plans.formats.markdown.document import Document
-from tessera.plans.model import Item, Plan
+from tessera.plans.model import Plan
 
 NAME: Final = "ralph-fix-plan"
-_PHASE: Final = re.compile(r"\W*+(?:phase|stage|milestone|sprint) \d", re.I)
 
 
 def matches(document: Document) -> bool:
@@ -36,29 +34,4 @@ def read(document: Document) -> Plan:
     }
     for item in plan.items:
         item.priority = next((priorities[title] for title in item.headings[::-1] if title in priorities), 0)
-    phases: dict[tuple[str, ...], list[Item]] = {}
-    has_priorities = False
-    for item in plan.items:
-        if depth := next((at for at, title in enumerate(item.headings, 1) if _PHASE.match(title)), 0):
-            phases.setdefault(item.headings[:depth], []).append(item)
-            has_priorities |= any(title in priorities for title in item.headings[depth:])
-    if has_priorities and document.is_sequential is not False:
-        plan.items += _order_phases(phases)
     return plan
-
-
-def _order_phases(phases: dict[tuple[str, ...], list[Item]]) -> list[Item]:
-    """Make the items of each phase wait for the previous phase to finish.
-
-    Return one new "End of PHASE" item for each phase. That item waits for the phase's items, and the next
-    phase waits for it.
-    """
-    ends: list[Item] = []
-    for headings, members in phases.items():
-        for item in members:
-            item.after += ends[-1:]
-        # Not the items' parent: a task id is a hash that includes the parents, so the ids would change.
-        end = Item(members[-1].place, f"End of {headings[-1]}", headings=headings, is_group=True)
-        end.after += members
-        ends.append(end)
-    return ends

@@ -7,21 +7,32 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from tessera.plans.formats.markdown.document import Document
-from tessera.plans.model import Item
+from tessera.plans import numbering
+from tessera.plans.formats.markdown.document import Document, words
+from tessera.plans.model import Doubt, Item
 
 _ID: Final = r"(?:[A-Z]{1,8}-?|#)?\d{1,9}(?:\.\d{1,9}){0,5}[a-z]?(?!\w|\.\d)"
 _KEY: Final = re.compile(
-    rf"[*_`~\[]{{0,4}}(?:Task )?(?!\d+[a-z]? [^-\u2013\u2014])({_ID})[*_`\]]{{0,3}}[.:)]?[*_]{{0,2}}(?:\s|$)",
+    rf"[*_`~\[]{{0,4}}(?:Task )?(?!\d+[a-z]? [^-\u2013\u2014])({_ID})"
+    r"[*_`\]]{0,3}[.:)]?[*_]{0,2}(?:[\s\uff1a]|$)",
 )
 _RANGE: Final = re.compile(rf"({_ID})(?:`? ?(?:[-\u2013\u2014~]|\.\.\.?|through|to) ?`?({_ID}))?")
 _DEPENDS: Final = re.compile(
-    r"(?<!not )(?<!n't )(?:\b(?:depends? on|dependent on|blocked by|depende de)|"
-    r"\b(?:depends|deps|dependencies)(?=\**:)|"
-    r"(?<=[(\[])(?:after|requires|needs|depends))[*_: ]{1,6}",
+    r"(?<!not )(?<!n't )(?:(?P<verb>\b(?:depends? on|dependent on|blocked by|"
+    r"depende d[aeo]s?|dipende da|abhängig von|hängt ab von|"
+    r"dépend(?:ant)? d[eu]|afhankelijk van|zależy od|зависит от|залежить від)\b|依赖于)|"
+    r"\b(?:depends|deps|dependencies|abhängigkeiten|dépendances|dependencias|зависимости)(?=\**:)|"
+    r"依[赖賴存]|(?<=[(\[])(?:after|requires|needs|depends)\b)(?P<gap>[*_:\uff1a ]{0,6})",
     re.I,
 )
-_SEPARATOR: Final = re.compile(r"(?: ?\([^()]{0,80}\))?(?:[ ,&+/`*]|\band\b|\b[Tt]asks?\b){0,12}")
+_SEPARATOR: Final = (
+    r"(?: ?\([^()]{{0,80}}\))?"
+    r"(?:[ ,&+/`*\u3001]|\b(?:and|und|et|y|и)\b|(?i:{labels})s?(?= ?\d| [A-Z])){{0,12}}"
+)
+_NOTHING: Final = re.compile(
+    r"\W*+(?:$|(?:none|nothing|no|n/a|keine?|aucune?|rien|ningun[ao]|nada|нет)\b|无|なし)", re.I
+)
+_NAME_END: Final = re.compile(r"[)\]\n\uff09]")
 _DIGITS: Final = re.compile(r"\d+")
 _RANGE_MAX: Final = 300
 
@@ -33,7 +44,7 @@ def key_of(title: str) -> str | None:
 
 
 class Index:
-    """Looks up items by id."""
+    """Looks up items by id or title."""
 
     def __init__(self, items: Sequence[Item]) -> None:
         self._keyed = [item for item in items if item.key]
@@ -41,6 +52,20 @@ class Index:
         self._keys = set(counts)
         self._shapes = {_DIGITS.sub("0", key) for key in counts if key}
         self._positions = {item.key: at for at, item in enumerate(self._keyed) if counts[item.key] == 1}
+        numbers = {item: numbering.split(item.title) for item in items}
+        titles = [(words(number.rest if number else item.title), item) for item, number in numbers.items()]
+        counts = Counter(title for title, _ in titles)
+        self._titles = {title: item for title, item in titles if title and counts[title] == 1}
+        labels = {
+            number.label for number in numbers.values() if number and number.kind and len(number.label) > 1
+        }
+        self._separator = re.compile(_SEPARATOR.format(labels="|".join(sorted(labels - {"us"} | {"task"}))))
+
+    def titled(self, text: str) -> list[Item]:
+        """Return the items whose titles `text` lists, or [] if any is unknown."""
+        names = [text] if words(text) in self._titles else re.split(r"[,;]", text)
+        found = [self._titles.get(words(name)) for name in names]
+        return [item for item in found if item] if all(found) else []
 
     def is_missing(self, name: str) -> bool:
         """Return True if `name` looks like an id in this file, such as "T099", but matches no item."""
@@ -51,7 +76,7 @@ class Index:
 
         An id or range that cannot be resolved is yielded as a string.
         """
-        while (gap := _SEPARATOR.match(text, start)) and (found := _RANGE.match(text, gap.end())):
+        while (gap := self._separator.match(text, start)) and (found := _RANGE.match(text, gap.end())):
             start = found.end()
             first, last = found[1].removeprefix("#"), (found[2] or found[1]).removeprefix("#")
             if last.isdigit() and first.startswith("T"):  # T002-004
@@ -70,30 +95,49 @@ def _is_between(item: Item, first: str, last: str) -> bool:
     return len(first) != len(last) or first <= key <= last or key in (first, last)
 
 
+def stated(text: str, index: Index) -> Iterator[Item | str]:
+    """Yield the items that a text says it depends on, and the names that cannot be resolved."""
+    return (other for phrase in _DEPENDS.finditer(text) for other in _named(text, phrase, index))
+
+
 def link(document: Document, items: Sequence[Item]) -> None:
     """Add the dependencies written in each item's text, such as "depends on T002".
 
-    A dependency on an unknown id is normally ignored with a warning. But if the id is in the item's title and
-    resembles the file's other ids, it is probably a typo, and validation later rejects the plan.
+    An unknown name is ignored with a warning if it may refer to something outside the plan. It is a doubt if
+    it resembles the file's ids, or is in a field such as "Depends on:". In a title, an id of that kind is
+    probably a typo, and validation later rejects the plan.
     """
     index = Index(items)
     for item in items:
-        if item.skipped:
-            continue
-        text = f"{item.title}\n{item.body}"
+        text = "" if item.skipped else f"{item.title}\n{item.body}"
         for phrase in _DEPENDS.finditer(text):
-            named = list(index.listed(text, phrase.end()))
+            named = _named(text, phrase, index)
             item.after += (other for other in named if isinstance(other, Item) and other is not item)
             unknown = [other for other in named if isinstance(other, str)]
-            is_in_title = phrase.start() < len(item.title)
+            is_in_title, is_field = (
+                phrase.start() < len(item.title),
+                bool({":", "\uff1a"} & set(phrase["gap"])),
+            )
             if is_in_title and all(name[0].isalpha() and index.is_missing(name) for name in unknown):
                 item.after += unknown  # the plan is refused, with this line
-                unknown = []
-            if not named and is_in_title and phrase[0].lower().startswith(("depend", "blocked")):
-                unknown = [item.title[phrase.end() : phrase.end() + 40].partition(")")[0]]
-            if unknown and not unknown[0].lower().startswith(("none", "nothing")):
+            elif any(map(index.is_missing, unknown)) or (unknown and is_field and phrase["verb"]):
+                cause = (
+                    f"{item.label} depends on {', '.join(unknown)!r}, but no single item has this id or title"
+                )
+                document.doubts.append(Doubt(item.place, cause, is_about_order=True))
+            elif unknown and (is_in_title or _RANGE.fullmatch(unknown[0])):
                 warning = (
                     f"The dependency on '{', '.join(unknown)}' is ignored: no single item has this id. "
                     "To wait for an item, give it id=NAME and add after=NAME here."
                 )
                 document.remark(item.place.line - 1, warning, is_warning=True)
+
+
+def _named(text: str, phrase: re.Match[str], index: Index) -> list[Item | str]:
+    """Return the items that follow a phrase such as "depends on", and the names that cannot be resolved."""
+    name = _NAME_END.split(text[phrase.end() : phrase.end() + 300], 1)[0].strip()
+    if named := list(index.listed(text, phrase.end())) or list(index.titled(name)):
+        return named
+    number = numbering.split(name)
+    is_ordered = number is not None and number.kind is numbering.Kind.PHASE  # phases run in order anyway
+    return [name[:40]] if phrase["verb"] and not is_ordered and not _NOTHING.match(name) else []

@@ -34,6 +34,7 @@ def read(document: Document) -> Plan:
         if item.parent is None and section.level and section in below:
             if section not in groups:
                 place, text = document.place(section.line), document.text(below[section])
+                document.attached.update(below[section])
                 groups[section] = Item(
                     place, section.title, body=text, headings=section.path[:-1], is_group=True
                 )

@@ -6,9 +6,9 @@ import re
 from typing import Final
 
 from tessera.plans import settings, vocabulary
-from tessera.plans.formats.markdown import items, marks, references
+from tessera.plans.formats.markdown import items, marks, phases, references
 from tessera.plans.formats.markdown.document import Document, Table
-from tessera.plans.model import DONE, Item, Plan
+from tessera.plans.model import DONE, Doubt, Item, Plan
 
 NAME: Final = "table"
 _TASKS: Final = ("task", "tasks", "todo", "to do", "task name", "work item", "action", "action item")
@@ -87,7 +87,20 @@ def read(document: Document) -> Plan:
         text = f"Only table rows are tasks in this file. List items ignored: {len(document.entries)}."
         document.remark(document.entries[0].line, text, is_warning=True)
     _link(document, found)
-    return Plan(NAME, list(found))
+    return Plan(NAME, [*found, *phases.order(document, list(found))])
+
+
+def states(document: Document) -> list[tuple[str, str | None]]:
+    """Return the start of each row that has a status, and the reason to skip that row or None."""
+    return [
+        (
+            f"{cells[0].strip('*')}{'. ' if cells[0].isdigit() else ': '}{''.join(cells[1:2])}",
+            marks.of_status(cells[roles["status"]]),
+        )
+        for table in document.tables
+        if "status" in (roles := _roles(table))
+        for _, cells in table.rows
+    ]
 
 
 def report_ignored(document: Document) -> None:
@@ -206,5 +219,5 @@ def _link(document: Document, found: dict[Item, str]) -> None:
                 if isinstance(other, Item) or index.is_missing(other):
                     item.after.append(other)
                 else:
-                    text = f"The dependency on '{other.strip()}' is ignored: no row has this id or title."
-                    document.remark(item.place.line - 1, text, is_warning=True)
+                    cause = f"{item.label} depends on {other.strip()!r}, but no row has this id or title"
+                    document.doubts.append(Doubt(item.place, cause, is_about_order=True))

@@ -27,7 +27,7 @@ _BY_SUFFIX: Final = {
     ".yml": "YAML",
 }
 _BOX: Final = re.compile(r"^[ \t]*+(?:[-*+] ++)?\[[ xX]\] ", re.MULTILINE)
-_BULLET: Final = re.compile(r"^(?:[-*+]|\d+\.) ", re.MULTILINE)
+_ITEM: Final = re.compile(r"^(?:(?:[-*+]|\d+\.) |[ \t]*+<task[\s>])", re.MULTILINE)
 _XML: Final = re.compile(r"\s*+<(?:\?xml|!DOCTYPE|(?P<root>[\w:]++)[\s>])", re.IGNORECASE)
 _YAML_TOP: Final = re.compile(r"\s|#|---|(?:- )?[\w.-]++:(?:\s|$)")
 _YAML_NESTED: Final = re.compile(r"^(?: *+- [\w.-]++:.*+|[\w.-]++: *+)\n ++[a-z_][\w.-]*+:\s", re.MULTILINE)
@@ -97,7 +97,7 @@ def _is_array_of_objects(value: Any) -> bool:
 def _kind(text: str, lines: list[str]) -> str | None:
     head = "\n".join(line.rstrip("\r\n") for line in lines)
     if (tag := _XML.match(head)) and (
-        not tag["root"] or (text.rstrip().endswith(f"</{tag['root']}>") and not _BULLET.search(text))
+        not tag["root"] or (text.rstrip().endswith(f"</{tag['root']}>") and not _ITEM.search(text))
     ):
         return "XML"
     if _is_csv(lines):

@@ -1,0 +1,23 @@
+"""Ask the person at the terminal how to read a doubtful plan."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from tessera.plans import doubts
+from tessera.plans.model import Plan
+
+
+def settled(plan: Plan) -> Plan:
+    """Return the plan, or the reading that the user chooses. Without a terminal, a doubt is an error."""
+    chosen = doubts.settled(plan, _choose if sys.stdin.isatty() and sys.stderr.isatty() else None)
+    if chosen is not plan:
+        click.echo(f"To skip this question next time, pass {doubts.flag(chosen)}", err=True)
+    return chosen
+
+
+def _choose(text: str, count: int) -> int:
+    click.echo(text, err=True)
+    return int(click.prompt("Reading (Ctrl-C stops)", type=click.IntRange(1, count), err=True))
