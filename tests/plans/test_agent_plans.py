@@ -115,7 +115,9 @@ def test_numbered_sections_are_ordered_tasks(heading):
         ("## Risks\n### 1. Slow\n### 2. Big\n## Changes\n### 1. A\n### 2. B", ["1. A", "2. B<1. A"]),
         ("## 1. Overview\n## 2. Implementation\n### 2.1 A\n### 2.2 B", ["2.1 A", "2.2 B<2.1 A"]),
         ("## Context\n- Slow\n## Steps\n1. A\n2. B\n## Risks\n- Bugs", ["A", "B<A"]),
+        ("## Phase 1\n### 1.1 Add a\n- [ ] x\n### 1.2 Fix b\n- [ ] y", ["1.1 Add a", "1.2 Fix b<1.1 Add a"]),
         # Data
+        ('[{"description": "A", "steps": [], "passes": false}]', ["A"]),
         (CURSOR, ["Add an option: --csv", "Document it<Add an option: --csv"]),
         ("\n" + CURSOR.replace("pending", "completed"), ["Document it"]),
         (GSD, ["Task 1: Add the parser", "The parser<Task 1: Add the parser"]),
@@ -130,6 +132,8 @@ def test_numbered_sections_are_ordered_tasks(heading):
             ["(2026-01-02) Milestone 1: A", "Milestone 2: B<(2026-01-02) Milestone 1: A"],
         ),
         ("- [ ] Task 1\n  - [ ] A step\n- [ ] Task 2", ["Task 1", "Task 2<Task 1"]),
+        ("## v0.2\n- [ ] B\n## v0.1\n- [ ] A", ["A", "B<A"]),
+        (ROADMAP.replace("[ ]", "[x]", 1), ["**Phase 2: API**"]),
         (ROADMAP, ["Add the table", "**Phase 2: API**<Add the table"]),
         (
             "## Progress\n- [x] Milestone 1\n- [ ] Milestone 2\n## Milestone 1\n## Milestone 2",
@@ -208,6 +212,8 @@ def test_a_long_background_leaves_room_for_that_of_the_phase():
 def test_an_unnumbered_section_between_tasks_is_named():
     (warning,) = preview.warnings(reading.parse("## Task 1\n## Clean up\n## Task 2\n## Risks", "plan.md"))
     assert "plan.md:2: 'Clean up' is background" in warning
+    plan = reading.parse("## Phase 1\n- [ ] A\n## Phase 2\nLater.", "plan.md")
+    assert "'Phase 2' has no checkbox" in preview.warnings(plan)[0]
 
 
 @pytest.mark.parametrize(
@@ -231,6 +237,11 @@ def test_an_unnumbered_section_between_tasks_is_named():
         (
             "# Login\nIt fails.\n## Acceptance criteria\n- [ ] It works",
             "only checkboxes are criteria",
+            {"checklist": 1},
+        ),
+        (
+            "## Left over\n- [ ] A\n## Next steps\n1. B\n2. C\n3. D",
+            "either this numbered list",
             {"checklist": 1},
         ),
         ("## Goal\n- Speed\n## Risks\n- Bugs", "looks like a document", {"bullets": 2}),

@@ -109,7 +109,7 @@ def test_boxes_are_ticked_for_a_section_and_for_a_step_of_the_release(lists):
     assert [line[3] for line in ticked.split("\n") if line.startswith("-")] == list(" x  ")
     lists.up(text)
     section = identity.source_in(
-        next(task.brief for task in lists.store.tasks("q").tasks if "Totals" in task.title)
+        next(task.brief for task in lists.store.tasks("q").tasks if task.brief["do"].startswith("Task 2"))
     )
     ticked = ticking.ticked(text.replace("Task 2", "Task 3").encode(), section, lambda _: True).decode()
     assert [line[3] for line in ticked.split("\n") if line.startswith("-")] == list("  xx")

@@ -18,7 +18,7 @@ from tessera.cli.tasks.task_files import TABLES, TaskFile
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.plans.formats import structured
-from tessera.plans.formats.structured import github, records, tables
+from tessera.plans.formats.structured import github, ralph, records, tables
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -46,8 +46,9 @@ def is_plan(file: TaskFile, defaults: Mapping[str, str]) -> bool:
     if file.name.lower().endswith((".md", ".markdown")):
         return not _has_task_fields(head)
     if format := structured.recognize(head):
-        # Workers may rely on the fields of an issue being its brief.
-        has_own_briefs = format == github.NAME and ("kind" in defaults or "queue" not in defaults)
+        # Workers may rely on the fields of an issue or a story being its brief.
+        is_array = format == github.NAME or (format == ralph.NAME and head.startswith("["))
+        has_own_briefs = is_array and ("kind" in defaults or "queue" not in defaults)
         return not has_own_briefs and not _has_task_fields(head)
     is_json = head.startswith(("{", "[")) and not _MARKDOWN_START.match(head)
     if is_json or file.name.lower().endswith(TABLES) or _has_task_fields(head):

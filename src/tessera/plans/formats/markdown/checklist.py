@@ -99,14 +99,26 @@ def _skip_criteria(document: Document, found: dict[Entry, Item]) -> None:
 
 
 def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item, Section]:
-    """Map each checkbox that stands for a phase to that phase. Skip it if the phase has a checklist."""
+    """Map each checkbox that stands for a phase to that phase.
+
+    If the phase has a checklist, that has the tasks, unless the summary is ticked.
+    """
     named = [each for each in document.sections if phases.is_phase(each.title) and not each.is_title]
-    placed = {}
-    for section, boxes in sections.tracking_boxes(document, named).items():
-        for item in filter(None, map(found.get, boxes)):
+    summaries, placed = sections.tracking_boxes(document, named), {}
+    is_tracked = headings.has_tracker(document)
+    for section in named:
+        tasks = [
+            found[box] for box in series.boxes_in(document, section) if box in found and series.is_work(box)
+        ]
+        own = [found[box] for box in summaries.get(section, ()) if box in found]
+        for item in tasks if own and all(item.skipped == DONE for item in own) else ():
+            item.skipped = item.skipped or DONE
+        for item in own:
             placed[item] = section
-            if any(map(series.is_work, series.boxes_in(document, section))):
-                item.skipped = item.skipped or "its section lists the tasks"
+            item.skipped = item.skipped or ("its section lists the tasks" if tasks else None)
+        if not (tasks or own or is_tracked or sections.stated(document, section)):
+            text = f"'{section.title[:60]}' has no checkbox, so it does not run."
+            document.remark(section.line, text, is_warning=True)
     return placed
 
 

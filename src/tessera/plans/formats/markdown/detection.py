@@ -52,12 +52,16 @@ def _are_tasks(document: Document, best: Series, listed: str | None) -> bool:
     inside = [series.boxes_in(document, unit) for unit in best.units]
     grouping = sum(any(map(series.is_work, boxes)) for boxes in inside)
     trackers = sections.tracking_boxes(document, best.sections + best.units)
-    is_list, is_weak = headings.is_list(document), best.rank < Rank.TASK
+    # Within a phase, "1.2 Add the cache" is one change, and its checkboxes are steps.
+    changes = sum(
+        bool(series.VERB.match(series.number_of(unit).rest)) for unit in set(best.units) - set(best.sections)
+    )
+    is_list, is_weak = headings.is_list(document), best.rank < Rank.TASK and 3 * changes < 2 * len(inside)
     if is_weak and grouping and (2 * grouping >= len(inside) or trackers or not headings.is_design(document)):
         return False
     explained = {box for boxes in (*inside, *trackers.values()) for box in boxes}
     if outside := [box for box in document.boxes if box not in explained and series.is_work(box)]:
-        return _outweighs(document, best, outside, is_tracked=bool(trackers))
+        return _outweighs(document, best, outside, is_tracked=bool(trackers), is_weak=is_weak)
     if is_weak and listed == tables.NAME and (rows := tables.states(document)):
         if sections.states_in_tables(document, best.units):
             return True
@@ -66,15 +70,17 @@ def _are_tasks(document: Document, best: Series, listed: str | None) -> bool:
     return not (is_weak and is_list and listed == bullets.NAME and not bullets.are_details(document))
 
 
-def _outweighs(document: Document, best: Series, boxes: Sequence[Entry], *, is_tracked: bool) -> bool:
+def _outweighs(
+    document: Document, best: Series, boxes: Sequence[Entry], *, is_tracked: bool, is_weak: bool
+) -> bool:
     """Return True if numbered sections are more plausible than the checkboxes outside them."""
     is_open = any(not box.mark for box in boxes)
     if all(next(headings.roles_above(box), None) is Role.PROGRESS for box in boxes):
         return is_tracked and not is_open
     is_minor = headings.is_list(document) or 3 * best.size < len(document.lines)
-    if len(best.units) < 2 or (is_minor and best.rank < Rank.TASK):
+    if len(best.units) < 2 or (is_minor and is_weak):
         return False
-    if is_open or best.rank < Rank.TASK:
+    if is_open or is_weak:
         cause = "either these checkboxes or the numbered sections could be the tasks"
         document.doubts.append(Doubt(document.place(boxes[0].line), cause, (checklist.NAME,)))
     return True
@@ -102,6 +108,7 @@ def _checked_list(document: Document, listed: str | None) -> str:
     if listed and document.boxes and listed not in (lines.NAME, bullets.NAME, tables.NAME):
         roles = {next(headings.roles_above(box), None) for box in document.boxes}
         if not roles <= ({Role.CRITERIA, Role.CHECKS} if is_design else {Role.CRITERIA}):
+            _compare_lists(document)
             return listed
         line, cause = document.boxes[0].line, "the only checkboxes are criteria for finished work"
     elif listed == bullets.NAME and not is_design:
@@ -115,6 +122,23 @@ def _checked_list(document: Document, listed: str | None) -> str:
     others = (listed or (bullets.NAME if document.entries else lines.NAME), sections.NAME)
     document.doubts.append(Doubt(document.place(line), cause, others))
     return WHOLE
+
+
+def _compare_lists(document: Document) -> None:
+    """Doubt a short checklist in a document that has a longer list of numbered steps."""
+    boxed = {box.section for box in document.boxes}
+    numbered = [each for each in document.entries if each.marker[:1].isdigit() and each.section not in boxed]
+    listed = [
+        each
+        for each in numbered
+        if each.parent is None and next(headings.roles_above(each), None) is Role.WORK
+    ]
+    count = sum(series.is_work(box) for box in document.boxes if not box.mark)
+    if 0 < 2 * count < len(listed) and not headings.is_list(document) and not headings.has_tracker(document):
+        above = (listed[0].label or "", *reversed(listed[0].section.path))
+        heading = next((title for title in above if headings.role_of(title) is Role.WORK), "")
+        cause = "either this numbered list or the checkboxes could be the tasks"
+        document.doubts.append(Doubt(document.place(listed[0].line), cause, (f"{bullets.NAME}:{heading}",)))
 
 
 def _heading_of_steps(document: Document) -> str | None:

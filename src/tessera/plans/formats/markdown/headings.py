@@ -41,13 +41,14 @@ _PATTERNS: Final = {
     r".{0,6}(?:背景|目标|目標|目的|概述|概要|风险|リスク|배경|목표|개요)(?:[与和と].{1,6})?",
     Role.CHECKS: r"(?:\w+ ){0,2}(?:verification|validation|testing|tests?|qa|checks|checkpoint|deliverables)"
     r"(?: (?:plan|strategy|steps|cases|scenarios|checklist))?|(?:\w+ ){1,2}checklist|verify|manual|automated|"
-    r"verifica\w+|vérification|verifikation|pruebas|testes|проверка|验证|测试|検証|テスト|검증|테스트",
+    r"verifica\w+|vérification|verifikation|pruebas|testes|проверка|验证|测试|"
+    r"(?:検証|テスト|검증|테스트)(?: ?(?:計画|계획|체크리스트))?",
     Role.WORK: r"(?:\w+ ){0,2}(?:steps|tasks|subtasks|changes|implementation|plan|phases|milestones|stories|"
     r"fixes|work|approach|solution|breakdown|roadmap)"
     r"(?: (?:details|required|breakdown|order|items|of work))?|task (?:list|breakdown)|"
     r"(?:pasos|passos|tareas|tarefas|cambios|étapes|tâches|schritte|aufgaben|шаги|задачи|изменения)\b.*|"
     r"implementa\w+|umsetzung|реализация|кроки .*|"
-    r".{0,4}(?:步骤|任务|任务分解|路线图|计划|手順|タスク|実装|단계|작업)",
+    r".{0,4}(?:步骤|任务|任务分解|路线图|计划|手順|タスク|実装|단계|작업|태스크)",
 }
 _COMPILED: Final = {role: re.compile(pattern) for role, pattern in _PATTERNS.items()}
 _LIST: Final = re.compile(r"\b(?:to ?dos?|road ?map|backlog|fix plan)\b")

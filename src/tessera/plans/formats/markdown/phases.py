@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Mapping
+from itertools import pairwise
+from typing import Final
 
 from tessera.plans import numbering
 from tessera.plans.formats.markdown import references
@@ -11,6 +14,8 @@ from tessera.plans.formats.markdown.document import Document, Section
 from tessera.plans.model import Doubt, Item
 from tessera.plans.numbering import Kind
 from tessera.plans.references import Lookup
+
+_VERSIONS: Final = ("", "v", "version", "release")
 
 
 def order(document: Document, items: list[Item], summaries: Mapping[Item, Section] = {}) -> list[Item]:
@@ -37,8 +42,10 @@ def order(document: Document, items: list[Item], summaries: Mapping[Item, Sectio
     ):
         return []
     _check_stated_order(document)
+    versions = [[int(part) for part in re.findall(r"\d{1,9}", path[-1].split(":")[0])[:3]] for path in phases]
+    is_newest_first = all(later > earlier for later, earlier in pairwise(versions))
     ends: list[Item] = []
-    for headings, members in phases.items():
+    for headings, members in reversed(phases.items()) if is_newest_first else phases.items():
         for item in members:
             item.after += ends[-1:]
         end = Item(members[-1].place, f"End of {headings[-1]}", headings=headings, is_group=True)
@@ -48,9 +55,11 @@ def order(document: Document, items: list[Item], summaries: Mapping[Item, Sectio
 
 
 def is_phase(title: str) -> bool:
-    """Return True if a heading has a number and a word that implies an order, as "Milestone 2" has."""
+    """Return True if a heading has a number that implies an order, as "Milestone 2" and "Version 0.3" have."""
     number = numbering.split(title)
-    return number is not None and number.kind not in (None, Kind.OTHER)
+    if number is None:
+        return False
+    return number.kind not in (None, Kind.OTHER) or (number.label in _VERSIONS and "." in number.value)
 
 
 def _check_stated_order(document: Document) -> None:

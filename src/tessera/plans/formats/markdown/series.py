@@ -22,9 +22,10 @@ from tessera.plans.numbering import Kind, Number
 
 _EXPLAINING: Final = (Role.BACKGROUND, Role.CRITERIA)
 _PATH: Final = re.compile(r"[\w-]\.(?:[a-z]{2,4}|[ch])(?:`|\]|:\d|$)|\w/[\w-]+\.[a-z]{1,4}\b", re.M)
-_VERB: Final = re.compile(
+VERB: Final = re.compile(
     r"\W*+(?:add|create|update|implement|remove|delete|fix|refactor|write|replace|move|rename|extract|build|"
-    r"set|wire|make|extend|change|use|install|configure|migrate|convert|enable|support|modify)\b",
+    r"set|wire|make|extend|change|use|install|configure|migrate|convert|enable|support|modify|"
+    r"optimi[sz]e|improve|integrate|document|verify|split|merge|upgrade|rewrite)\b",
     re.I,
 )
 
@@ -160,7 +161,7 @@ class _Finder:
 
     def _describes_a_change(self, section: Section) -> bool:
         text = "\n".join(self._document.lines[section.line : section.end])
-        return bool(_VERB.match(number_of(section).rest) or _PATH.search(text))
+        return bool(VERB.match(number_of(section).rest) or _PATH.search(text))
 
 
 def _is_first_step(box: Entry) -> bool:

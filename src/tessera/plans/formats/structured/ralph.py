@@ -22,7 +22,7 @@ _NOT_TEXT: Final = frozenset({"id", "title", "description", "priority", "passes"
 
 def matches(document: dict[str, Any]) -> bool:
     """Return True if a JSON object is the `prd.json` file of the Ralph agent loop."""
-    return any(
+    return _is_story(document) or any(
         isinstance(stories := document.get(name), list)
         and (
             "branchName" in document
@@ -39,7 +39,11 @@ def read(documents: list[Any], file: str) -> Plan:
     """
     builder = Builder(NAME)
     has_dependencies = False
-    for document in objects(documents, Place(file, 1)):
+    found = objects(documents, Place(file, 1))
+    if found and _is_story(found[0]):
+        found = [Record(stories=found)]
+        found[0].place = Place(file, 1)
+    for document in found:
         name = next((name for name in _STORIES if name in document), None)
         if name is None:
             raise InvalidRequest(
@@ -65,6 +69,11 @@ def read(documents: list[Any], file: str) -> Plan:
         plan.is_sequential = True
         plan.remarks.append(Remark(Place(file, 1), "the stories run one after another, by priority"))
     return plan
+
+
+def _is_story(document: dict[str, Any]) -> bool:
+    """Return True for an element of a file that is only the array of stories."""
+    return isinstance(document.get("passes"), bool) and "description" in document and "steps" in document
 
 
 def _rank(builder: Builder, story: Record) -> tuple[float, int]:

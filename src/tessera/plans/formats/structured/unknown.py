@@ -27,7 +27,7 @@ _BY_SUFFIX: Final = {
     ".yml": "YAML",
 }
 _BOX: Final = re.compile(r"^[ \t]*+(?:[-*+] ++)?\[[ xX]\] ", re.MULTILINE)
-_ITEM: Final = re.compile(r"^(?:(?:[-*+]|\d+\.) |[ \t]*+<task[\s>])", re.MULTILINE)
+_ITEM: Final = re.compile(r"^(?:(?:[-*+]|\d+\.) |[ \t]*+<task(?:\s[^<>]*+)?>\s*+<)", re.MULTILINE)
 _XML: Final = re.compile(r"\s*+<(?:\?xml|!DOCTYPE|(?P<root>[\w:]++)[\s>])", re.IGNORECASE)
 _YAML_TOP: Final = re.compile(r"\s|#|---|(?:- )?[\w.-]++:(?:\s|$)")
 _YAML_NESTED: Final = re.compile(r"^(?: *+- [\w.-]++:.*+|[\w.-]++: *+)\n ++[a-z_][\w.-]*+:\s", re.MULTILINE)
@@ -126,7 +126,7 @@ def _is_csv(lines: list[str]) -> bool:
     if sum(map(bool, names)) < 2 or not all(map(_COLUMN_NAME.fullmatch, names)):
         return False
     line = lines[number - 1]
-    if f"{separator} " in line or line.startswith(("|", "#")) or _BULLET.match(line) or _BOX.match(line):
+    if f"{separator} " in line or line.startswith(("|", "#")) or _ITEM.match(line) or _BOX.match(line):
         return False
     below = [cells for _, cells in read_rows(lines, separator, strict=False) if any(cells)]
     widths = [len(cells) for cells in below[below.index(names) + 1 :]]
