@@ -55,7 +55,7 @@ def order(document: Document, items: list[Item], summaries: Mapping[Item, Sectio
 
 
 def is_phase(title: str) -> bool:
-    """Return True if a heading has a number that implies an order, as "Milestone 2" and "Version 0.3" have."""
+    """Return True if the number of a heading implies an order, as in "Milestone 2" or "Version 0.3"."""
     number = numbering.split(title)
     if number is None:
         return False
