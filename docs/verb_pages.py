@@ -31,6 +31,7 @@ FORMS = {
     names.RESOURCES_PATTERN: "resource, optionally ending in `*`",
     names.SHA256_PATTERN: "SHA-256 in hex",
     names.STEP_KEY_PATTERN: "step key",
+    names.STREAM_ID_PATTERN: "up to 40 letters, digits and `._-`",
     names.MEDIA_TYPE_PATTERN: "media type",
     names.IDEMPOTENCY_KEY_PATTERN: "idempotency key",
     names.CHANGE_PATTERN: "change id",

@@ -326,6 +326,35 @@ _ROWS: tuple[Row, ...] = (
         "/v1/tasks/{task_id}/transcript", _QUEUE, "logs", "GET",
     ),
     Row(
+        "transcripts.streams.append_streams", "AppendStreams", "StreamsAppended", "/v1/streams", _HOLDER,
+        "work", idempotent=True,
+    ),
+    Row(
+        "transcripts.streams.stream", "ReadStream", "StreamPage", "/v1/tasks/{task_id}/stream", _QUEUE,
+        "stream", "GET",
+    ),
+    Row(
+        "transcripts.streams.streams", "ReadStreams", "StreamPages", "/v1/streams/read", _QUEUE, "stream",
+        is_query=True,
+    ),
+    Row(
+        "waits.mailboxes.send_message", "SendMessage", "MessageSent", "/v1/tasks/{task_id}/messages",
+        "key for the queue and the effect class (admin for write-repo and public)", "tasks send",
+        idempotent_with="key",
+    ),
+    Row(
+        "steps.admission.start_step", "StartStep", "StepAdmission", "/v1/steps/start", _HOLDER, "work",
+        idempotent=True,
+    ),
+    Row(
+        "steps.rerun.rerun", "Rerun", "Enqueued", "/v1/tasks/{task_id}/rerun", "admin", "rerun",
+        idempotent_with="new_task_id",
+    ),
+    Row(
+        "triage.costs.workflow_cost", "WorkflowRef", "WorkflowCost", "/v1/tasks/{task_id}/cost", _QUEUE,
+        "steps", "GET",
+    ),
+    Row(
         "steps.operations.record_steps", "RecordSteps", "StepsRecorded", "/v1/steps", _HOLDER, "work",
         idempotent=True,
     ),

@@ -63,6 +63,7 @@ def a_task(**changes: Any) -> TaskRow:
         cancel_at=None,
         uses=None,
         lapse=None,
+        budget=None,
         kind="k",
         effect=0,
         worker=None,

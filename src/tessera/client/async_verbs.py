@@ -13,7 +13,7 @@ from tessera.core import limits
 from tessera.core.canonical_json import ordered_json, request_json, strict_json
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.loggers import logger
-from tessera.core.names import OCTETS
+from tessera.core.names import DEFAULT_MAILBOX, OCTETS
 from tessera.core.runtime import real_runtime
 from tessera.core.states import ENDED_STATES
 from tessera.library.blobs import _joined, _range
@@ -156,6 +156,9 @@ class AsyncVerbs:
                 depends_on: The ids of up to 100 tasks that must end before this one starts.
                 delay_seconds: How long to wait before the task can be claimed, up to 30 days.
                 cancel_after_seconds: Cancel the task if it has not ended after this long. Default: never.
+                budget_usd: The dollars that a durable task and its children may spend before a person is
+                    asked.
+                budget_tokens: The same limit in tokens.
                 unique_key: A deduplication key. No task is created while another task in the queue holds the
                     same key.
                 unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"
@@ -1263,7 +1266,11 @@ class AsyncVerbs:
         return await self._call("limits", queue=queue, limit=limit, after=after)
 
     async def define_shared_limit(
-        self, resource: str, at_once: int | None = None, per_minute: int | None = None
+        self,
+        resource: str,
+        at_once: int | None = None,
+        per_minute: int | None = None,
+        tokens_per_minute: int | None = None,
     ) -> models.SharedLimit:
         """Set a concurrency or rate limit on a resource, such as a provider's account, in all queues.
 
@@ -1278,6 +1285,8 @@ class AsyncVerbs:
                 matching resource its own separate limit.
             at_once: The maximum number of tasks leased concurrently. Default: unlimited.
             per_minute: The maximum number of tasks started in any minute. Default: unlimited.
+            tokens_per_minute: The tokens that durable steps may use in any minute. Steps that use the
+                resource also have the first two limits, and are counted separately from tasks.
 
         Returns:
             The limit as stored.
@@ -1285,8 +1294,9 @@ class AsyncVerbs:
         Example:
             await store.define_shared_limit("provider:openai", at_once=4, per_minute=120)
         """
+        newer = {} if tokens_per_minute is None else {"tokens_per_minute": tokens_per_minute}
         return await self._call(
-            "define_shared_limit", resource=resource, at_once=at_once, per_minute=per_minute
+            "define_shared_limit", resource=resource, at_once=at_once, per_minute=per_minute, **newer
         )
 
     async def remove_shared_limit(self, resource: str) -> models.RemovedSharedLimit:
@@ -1638,6 +1648,8 @@ class AsyncVerbs:
         - `blobs`: For a larger result, the hashes from `put_step_blob`, instead of `output`.
         - `kind`: "step", "sleep" or "internal".
         - `detail`: Up to 8 KiB of JSON metadata.
+        - `input`: The step's arguments, as up to 16,000 characters for people to read.
+        - `permit`: The name that `start_step` was given.
         - `error`, `duration_seconds`, `model`, `input_tokens`, `output_tokens` and `cost_usd`.
 
         Args:
@@ -1657,7 +1669,13 @@ class AsyncVerbs:
         return recorded
 
     async def steps(
-        self, task_id: str, after: int = 0, limit: int = 100, from_last: str | None = None
+        self,
+        task_id: str,
+        after: int = 0,
+        limit: int = 100,
+        from_last: str | None = None,
+        *,
+        inputs: bool = False,
     ) -> models.Steps:
         """Read one page of a task's steps, in the order in which they were recorded.
 
@@ -1666,6 +1684,7 @@ class AsyncVerbs:
             after: The `cursor` of the previous page.
             limit: The maximum number of items per page, up to 1,000. A page also ends after about 2 MiB.
             from_last: Start at the step with the greatest key that has this prefix, if there is one.
+            inputs: Include each step's recorded `input`. A page then has at most 100 steps.
 
         Returns:
             The `steps`, the `cursor` from which to continue, and whether there are `more`.
@@ -1675,7 +1694,10 @@ class AsyncVerbs:
             Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: A stored step is corrupt.
         """
-        return await self._call("steps", task_id=task_id, after=after, limit=limit, from_last=from_last)
+        newer = {"inputs": True} if inputs else {}
+        return await self._call(
+            "steps", task_id=task_id, after=after, limit=limit, from_last=from_last, **newer
+        )
 
     async def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
         """Upload one chunk of a large step output.
@@ -1726,6 +1748,8 @@ class AsyncVerbs:
         cancel: Iterable[str] = (),
         groups: Iterable[str] = (),
         questions: Iterable[Mapping[str, Any]] | None = None,
+        mailboxes: Iterable[Mapping[str, Any]] = (),
+        await_budget: bool = False,
         reset_failures: bool = False,
         suspend: bool = False,
         wake_in: float | None = None,
@@ -1744,6 +1768,9 @@ class AsyncVerbs:
             groups: The groups that the task waits for.
             questions: All questions that the task waits for, or None to leave them unchanged. Each is a dict
                 with a unique `key`, a `text`, and optionally a JSON `schema` and `expires_in` seconds.
+            mailboxes: The mailboxes that the task waits for. Each is a dict with a `name`, the number of the
+                last message received from it as `after`, and optionally a JSON `schema`.
+            await_budget: With `suspend`, wait only until a person has raised the task's spent budget.
             reset_failures: Set the task's failure count to 0.
             suspend: End the lease without counting a failure. The task becomes ready when one of `groups` has
                 no unfinished child, a question is answered, or `wake_in` has passed.
@@ -1753,7 +1780,8 @@ class AsyncVerbs:
             traceparent: The W3C trace context for new children. Default: the current one, or else the task's.
 
         Returns:
-            The store's time, the state of each of `groups`, and the answers to the questions.
+            The store's time, the state of each of `groups`, the answers to the questions, and the next
+            message of each mailbox.
 
         Raises:
             NotFound: The task or a child's queue does not exist.
@@ -1769,6 +1797,8 @@ class AsyncVerbs:
             cancel=list(cancel),
             groups=list(groups),
             questions=None if questions is None else [dict(question) for question in questions],
+            mailboxes=[dict(mailbox) for mailbox in mailboxes],
+            await_budget=await_budget,
             reset_failures=reset_failures,
             suspend=suspend,
             wake_in=wake_in,
@@ -1799,6 +1829,150 @@ class AsyncVerbs:
         return await self._call(
             "group_results", task_id=task_id, groups=list(groups), after=after, limit=limit
         )
+
+    async def stream(self, task_id: str, after: str | None = None) -> models.StreamPage:
+        """Read the next events of a task's stream: the chunks that its steps have emitted, and resets.
+
+        Args:
+            task_id: The task's id. If it was requeued, the stream continues with its replacement.
+            after: The `id` of the last event received, or the previous page's `cursor`.
+
+        Returns:
+            The `events`, and the `cursor` from which to continue. Once the task has ended and no events
+            remain, `ended` is its state.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidRequest: `after` does not belong to this stream.
+        """
+        return await self._call("stream", task_id=task_id, after=after)
+
+    async def streams(self, streams: Iterable[Mapping[str, Any]]) -> models.StreamPages:
+        """Read the next events of several streams in one request.
+
+        Args:
+            streams: Up to 200 dicts with the arguments of `stream`.
+
+        Returns:
+            The `pages`, in the same order.
+
+        Raises:
+            NotFound: A task does not exist.
+        """
+        return await self._call("streams", streams=[dict(each) for each in streams])
+
+    async def append_streams(self, appends: Iterable[Mapping[str, Any]]) -> models.StreamsAppended:
+        """Append to the streams of leased tasks, atomically. Durable steps call `context.emit` instead.
+
+        Args:
+            appends: Up to 200 dicts, each with a `task_id`, a `fencing_token`, a unique `key` and up to 100
+                `parts`. A part has a `step` id, its `name`, and `chunks`: the text of a JSON array, or None
+                for a reset. An append with the same key as the task's previous one is ignored.
+
+        Returns:
+            The number of parts that were `stored`.
+
+        Raises:
+            NotFound: A task does not exist.
+            StaleLease: A lease has ended or a token is outdated.
+        """
+        return await self._call("append_streams", appends=[dict(each) for each in appends])
+
+    async def send_message(
+        self, task_id: str, value: Any, *, mailbox: str = DEFAULT_MAILBOX, key: str | None = None
+    ) -> models.MessageSent:
+        """Send a message to a durable task, which gets it from `context.receive`.
+
+        Args:
+            task_id: The task's id. If it was requeued, its replacement gets the message.
+            value: Any JSON value of up to 128 KiB.
+            mailbox: The name of one of the task's mailboxes.
+            key: Identifies the message within its task, so that sending it again adds nothing.
+
+        Returns:
+            The message's `number` within the task, and when it was stored.
+
+        Raises:
+            NotFound: The task does not exist.
+            InvalidState: The task has ended, or has 1,000 unread messages.
+            InvalidRequest: The task is waiting for a message of another type.
+            IdempotencyConflict: The key was used for a different message.
+        """
+        return await self._call("send_message", task_id=task_id, value=value, mailbox=mailbox, key=key)
+
+    async def start_step(
+        self,
+        task_id: str,
+        fencing_token: int,
+        *,
+        uses: Iterable[str] = (),
+        permit: str | None = None,
+        budget_usd: float | None = None,
+        budget_tokens: int | None = None,
+    ) -> models.StepAdmission:
+        """Ask whether the workflow's budget and the shared limits let a step start.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            uses: The resources whose shared limits count the step.
+            permit: A unique name for this try of the step, if it has `uses`. The step counts as running
+                until `record_steps` gets this name, or the lease ends.
+            budget_usd: Give the task a budget in dollars, unless it has a budget.
+            budget_tokens: Give the task a budget in tokens, unless it has a budget.
+
+        Returns:
+            `may_start`, or else `is_over_budget` or the `wait_seconds` until a limit opens, if known.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
+        """
+        return await self._call(
+            "start_step",
+            task_id=task_id,
+            fencing_token=fencing_token,
+            uses=list(uses),
+            permit=permit,
+            budget_usd=budget_usd,
+            budget_tokens=budget_tokens,
+        )
+
+    async def workflow_cost(self, task_id: str) -> models.WorkflowCost:
+        """Add up the cost of a task, its retries and all their children.
+
+        Args:
+            task_id: The task's id.
+
+        Returns:
+            The dollars and tokens, the models without a price, and the `budget`, if there is one.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        return await self._call("workflow_cost", task_id=task_id)
+
+    async def rerun(
+        self, task_id: str, from_step: str | None = None, *, new_task_id: str | None = None
+    ) -> str:
+        """Run a task again as a new, independent task. Requires admin permission.
+
+        Args:
+            task_id: The id of a task in any state. That task does not change.
+            from_step: The `key` of the first step to run again. The results that were recorded before it
+                are reused. Default: reuse none.
+            new_task_id: An id for the new task, which makes the call safe to repeat.
+
+        Returns:
+            The new task's id.
+
+        Raises:
+            NotFound: The task or the step does not exist.
+            InvalidState: The task's steps were not recorded by a durable task of this version.
+        """
+        return (
+            await self._call("rerun", task_id=task_id, from_step=from_step, new_task_id=new_task_id)
+        ).task_id
 
     async def statistics(
         self,
@@ -3245,7 +3419,7 @@ class AsyncVerbs:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
                 Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
                 "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
-                "shared_limits", and format 5 "groups".
+                "shared_limits", and format 5 "groups", "messages", "budgets" and "step_inputs".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.

@@ -311,6 +311,7 @@ TRANSCRIPT_HEAD_BYTES: Final = 1 << 20  # kept from the beginning of an attempt
 TRANSCRIPT_TAIL_BYTES: Final = 1 << 20  # kept from its end
 TRANSCRIPT_ENTRY_OVERHEAD_BYTES: Final = 256  # counted for each entry, which also limits their number
 TRANSCRIPT_PAGE_BYTES_MAX: Final = 512 << 10
+STREAMS_PER_REQUEST_MAX: Final = 200
 TRANSCRIPT_RETENTION_DAYS_DEFAULT: Final = 30
 REMOVED_TRANSCRIPTS_PAGE: Final = 10  # tasks per transaction
 
@@ -322,6 +323,10 @@ STEP_DETAIL_BYTES_MAX: Final = 8 << 10
 STEP_OVERHEAD_BYTES: Final = 1_000  # the fields of a step that are not measured, with their names
 STEP_PAGE_BYTES_MAX: Final = 2 << 20
 BLOBS_PER_STEP_MAX: Final = 64
+STEP_INPUT_CHARS_MAX: Final = 16_000
+MESSAGE_VALUE_BYTES_MAX: Final = 128 << 10
+UNREAD_MESSAGES_MAX: Final = 1_000  # of one task
+MAILBOXES_AWAITED_MAX: Final = 20
 REMOVED_STEPS_PAGE: Final = 2_000  # per transaction, unless one task and its descendants have more
 
 # Statistics

@@ -37,6 +37,8 @@ AfterId = Annotated[str, Meta(max_length=128)]  # last id of the previous page; 
 After = Annotated[int, Meta(ge=0, le=limits.INTEGER_MAX)]  # a numeric cursor
 Slice = Annotated[int, Meta(ge=1, le=limits.SLICE_BYTES_MAX)]  # the length of a text slice in bytes
 Key = Annotated[str, Meta(pattern=names.KEY_PATTERN)]  # the key of a record or object
+BudgetUsd = Annotated[float, Meta(gt=0, le=limits.INTEGER_MAX)]
+BudgetTokens = Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]
 Resource = Annotated[str, Meta(pattern=names.RESOURCE_PATTERN)]
 ResourceOrAll = Annotated[str, Meta(pattern=names.RESOURCES_PATTERN)]
 Resources = Annotated[list[Resource], Meta(max_length=limits.RESOURCES_PER_TASK_MAX)]

@@ -21,6 +21,7 @@ KEY_PATTERN: Final = r"^[A-Za-z0-9][A-Za-z0-9_.:-]{0,255}$(?!\n)"
 RESOURCE_PATTERN: Final = r"^[^\x00-\x20\x7f*][^\x00-\x1f\x7f*]{0,199}$(?!\n)"
 RESOURCES_PATTERN: Final = r"^(?!\*$)[^\x00-\x20\x7f*][^\x00-\x1f\x7f*]{0,198}[^\x00-\x1f\x7f]?$(?!\n)"
 SHA256_PATTERN: Final = r"^[0-9a-f]{64}$(?!\n)"
+STREAM_ID_PATTERN: Final = r"^[A-Za-z0-9._-]{1,40}$(?!\n)"
 # Other strings lose U+0000 and U+FDD0 in a request. In a step's key, that could merge two different steps.
 STEP_KEY_PATTERN: Final = r"^[^\x00\uFDD0]{1,200}$(?!\n)"
 MEDIA_TYPE_PATTERN: Final = r"^[A-Za-z0-9][\x21\x23-\x2e\x30-\x39\x41-\x7e]{0,99}/[\x20-\x7e]{1,150}$(?!\n)"
@@ -91,10 +92,12 @@ EVENT_TYPES: Final = (
     "agent_defined", "queue_assigned", "contest_voided", "noted", "asked", "answered", "instructions_set",
     "dismissed", "renewed", "schedule_defined", "schedule_removed", "slots_skipped", "edited",
     "limit_defined", "starts_paused", "retention_set", "removed", "imported", "failures_reset",
+    "message_sent",
 )  # fmt: skip
 EVENT_NUMBER: Final = {name: number for number, name in enumerate(EVENT_TYPES)}
 ENDING_EVENTS: Final = frozenset({"submitted", "dead_lettered", "cancelled"})  # events that can end a task
 
 # The output of a failed result whose cause is that children are dead or cancelled. A requeue includes them.
 FAILED_CHILDREN: Final = {"cause": "failed_children"}
+DEFAULT_MAILBOX: Final = "default"
 LAPSED: Final = "lease lapsed"  # the error of an attempt whose lease expired

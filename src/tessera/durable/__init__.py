@@ -16,11 +16,12 @@ from __future__ import annotations
 from tessera.core.errors import TaskFailed
 from tessera.core.plain_json import InvalidValue
 from tessera.durable.app import App
-from tessera.durable.context import SyncTaskContext, TaskContext, current_context, record_cost
-from tessera.durable.errors import ApprovalTimeout, CodeChanged
+from tessera.durable.context import SyncTaskContext, TaskContext, current_context, emit, record_cost
+from tessera.durable.errors import ApprovalTimeout, CodeChanged, InvalidMessage, MessageTimeout
 from tessera.durable.handle import Handle
 from tessera.durable.pauses import Limit, is_rate_limit
 from tessera.durable.stored.custom import register_codec
+from tessera.durable.streams.reader import Stream
 from tessera.durable.task import Task
 from tessera.durable.usage import idempotency_key
 
@@ -29,13 +30,17 @@ __all__ = [
     "ApprovalTimeout",
     "CodeChanged",
     "Handle",
+    "InvalidMessage",
     "InvalidValue",
     "Limit",
+    "MessageTimeout",
+    "Stream",
     "SyncTaskContext",
     "Task",
     "TaskContext",
     "TaskFailed",
     "current_context",
+    "emit",
     "idempotency_key",
     "is_rate_limit",
     "record_cost",

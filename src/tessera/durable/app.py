@@ -31,6 +31,7 @@ from tessera.durable.options import Duration, TaskOptions
 from tessera.durable.pauses import ExceptionClasses, Limit, exception_classes
 from tessera.durable.signatures import Signature
 from tessera.durable.store_setup import StoreSetup
+from tessera.durable.streams.reader import Poller
 from tessera.durable.task import Task
 from tessera.library import Tessera
 from tessera.library.typed_arguments import QueueSettings
@@ -83,6 +84,7 @@ class App:
         *,
         queue: str = "default",
         key: str | None = None,
+        record_inputs: bool = True,
         **settings: Unpack[QueueSettings],
     ) -> None:
         """Configure an app. The store is opened on first use.
@@ -95,6 +97,8 @@ class App:
                 then to `./tessera.db`.
             queue: The default queue for the app's tasks.
             key: The API key with which to open `store`. For a service, it defaults to `TESSERA_KEY`.
+            record_inputs: Store each step's inputs, shortened and without secrets, for `tessera steps` and
+                the web UI.
             **settings: Settings for all of the app's queues, as for `Tessera.define_queue`, except `paused`.
                 They are saved when a worker starts. An existing queue keeps any setting that you omit.
 
@@ -105,7 +109,8 @@ class App:
         options.check_names(settings, QueueSettings.__optional_keys__ - {"paused"}, "App")
         options.check_request(models.DefineQueue, "App", name=queue, **settings)
         self._connection = Connection(store, key)
-        self._queue, self._settings = queue, settings
+        self._queue, self._settings, self._records_inputs = queue, settings, record_inputs
+        self._streams = Poller(lambda: self.store)
         self._module: str = sys._getframe(1).f_globals.get("__name__", "")
         self._declarations: dict[str, Declaration] = {}
         self._tasks: dict[str, Task[..., Any]] = {}
@@ -194,6 +199,9 @@ class App:
                 priority: From -1,000 to 1,000. Higher priorities start first. Default: 0.
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
                 effect_class: The task's allowed side effects, such as "write-repo". Default: "read".
+                budget_usd: The dollars that the task, its children and their retries may spend. Then no step
+                    starts until a person allows more. A child of a task with a budget shares that one.
+                budget_tokens: The same limit in tokens.
                 rerun_changed: Run steps that differ from an earlier attempt's instead of raising
                     `CodeChanged`.
                 reuse_changed: Keep the recorded outcome of a step or wait whose inputs have changed, as
@@ -216,6 +224,7 @@ class App:
         *,
         at_once: int | None = None,
         per_minute: int | None = None,
+        tokens_per_minute: int | None = None,
         pause_on: ExceptionClasses | Callable[[Any], bool] = (),
         pause_seconds: Duration = 30,
     ) -> Limit:
@@ -223,8 +232,10 @@ class App:
 
         Args:
             resource: The resource's name, such as "provider:openai".
-            at_once: The maximum number of running tasks that use the resource.
-            per_minute: The maximum number of such tasks that start in any minute.
+            at_once: The maximum number of running steps that use the resource.
+            per_minute: The maximum number of such steps that start in any minute. Tasks that use the
+                resource have these two limits too, and are counted separately.
+            tokens_per_minute: The maximum number of tokens that such steps use in any minute.
             pause_on: Exception classes that mean "too many requests", or a function that recognises such an
                 exception, like `tessera.durable.is_rate_limit`. If any of the app's tasks raises one,
                 even in an exception group, the resource is paused. The task runs again after the pause, and
@@ -234,7 +245,7 @@ class App:
             pause_seconds: The length of a pause if the exception specifies none.
 
         Returns:
-            The limit, to pass to `@app.task(uses=...)`.
+            The limit, to pass to `context.options(uses=...)` or `@app.task(uses=...)`.
 
         Raises:
             TypeError: `pause_on` is not an exception class, a tuple of them or a synchronous function.
@@ -245,16 +256,29 @@ class App:
         """
         where, seconds = f"limit {resource}", options.seconds(pause_seconds)
         options.check_request(
-            models.DefineSharedLimit, where, resource=resource, at_once=at_once, per_minute=per_minute
+            models.DefineSharedLimit,
+            where,
+            resource=resource,
+            at_once=at_once,
+            per_minute=per_minute,
+            tokens_per_minute=tokens_per_minute,
         )
         if (
             callable(pause_on)
             and not isinstance(pause_on, type)
             and not inspect.iscoroutinefunction(pause_on)
         ):
-            limit = Limit(resource, at_once, per_minute, (), seconds, pause_on)
+            limit = Limit(resource, at_once, per_minute, (), seconds, pause_on, tokens_per_minute)
         else:
-            limit = Limit(resource, at_once, per_minute, exception_classes(pause_on, "pause_on"), seconds)
+            limit = Limit(
+                resource,
+                at_once,
+                per_minute,
+                exception_classes(pause_on, "pause_on"),
+                seconds,
+                None,
+                tokens_per_minute,
+            )
         if Exception in limit.pause_on:
             raise ValueError(
                 f"{where}: pause_on=Exception would retry every bug forever; pass the provider's rate limit "
@@ -482,7 +506,7 @@ class App:
         if not callable(function) or isinstance(function, type):
             raise TypeError(f"@app.task decorates a function, not {function!r}")
         namespace = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
-        task = Declaration(function, given, self._queue, namespace)
+        task = Declaration(function, given, self._queue, namespace, records_inputs=self._records_inputs)
         uses = given.get("uses", ())
         for limit in uses if isinstance(uses, list | tuple) else [uses]:
             if isinstance(limit, Limit) and self._limits.setdefault(limit.resource, limit) != limit:

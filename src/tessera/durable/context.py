@@ -4,26 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import ContextVar
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, ParamSpec, Self, TypeVar, overload
 
+import msgspec
+
 from tessera.core.errors import TaskFailed
-from tessera.core.limits import DETAIL_CHARS_MAX
+from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
+from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
+from tessera.core.plain_json import plain_json
 from tessera.durable import usage, values
 from tessera.durable.await_guard import GuardedApproval
 from tessera.durable.dispatch import Dispatcher
-from tessera.durable.errors import ApprovalTimeout, ContinueAsNew
+from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import Entry
 from tessera.durable.inputs import Inputs
-from tessera.durable.options import Duration
+from tessera.durable.options import Duration, Resources, resource_names
 from tessera.durable.pauses import ExceptionClasses, exception_classes
 from tessera.durable.step_options import StepOptions
 from tessera.durable.steps import Step
-from tessera.durable.waits.kinds import REJECTED, Children, Question, Sleep, Wait
+from tessera.durable.streams.writer import PART_BYTES_MAX
+from tessera.durable.waits.kinds import REJECTED, Children, Question, Receive, Sleep, Wait
 from tessera.worker.outcomes import Failed
 
 if TYPE_CHECKING:
@@ -73,6 +79,34 @@ def record_cost(
         context.cost(usd, model=model, input_tokens=input_tokens, output_tokens=output_tokens)
 
 
+def emit(chunk: Any) -> None:
+    """Add a chunk, such as a model's next token, to the running task's stream. This does not block.
+
+    Call it inside a step. If the step fails or is interrupted, readers get a reset that withdraws its chunks.
+    Outside a task, this does nothing.
+
+    Args:
+        chunk: A JSON value, a dataclass or a model, of up to 64 KiB as JSON.
+
+    Raises:
+        Failed: No step is running, or the chunk is not valid.
+    """
+    if (step := usage.running_step.get()) is None:
+        if current.get() is not None:
+            raise Failed(
+                "emit must be called inside a step, or each replay would repeat the chunk", retry=False
+            )
+        return
+    try:
+        text = msgspec.json.encode(chunk if type(chunk) is str else plain_json(chunk))
+    except (values.InvalidValue, UnicodeEncodeError) as error:
+        raise Failed(f"step {step.name!r} cannot emit this chunk: {error}", retry=False) from error
+    if len(text) >= PART_BYTES_MAX:
+        raise Failed(f"step {step.name!r} cannot emit more than 64 KiB at once: split the chunk", retry=False)
+    if (add := step.emit) is not None:
+        add(text)
+
+
 class BaseContext:
     """The base class of `TaskContext` and `SyncTaskContext`: task details, progress and costs."""
 
@@ -115,6 +149,17 @@ class BaseContext:
         """
         self._execution.worker.progress(line, fraction)
 
+    def emit(self, chunk: Any) -> None:
+        """Add a chunk to the task's stream, from inside a step. `Handle.stream` reads it in any process.
+
+        Args:
+            chunk: A JSON value, a dataclass or a model, of up to 64 KiB as JSON.
+
+        Raises:
+            Failed: No step is running, or the chunk is not valid.
+        """
+        emit(chunk)
+
     def cost(
         self,
         usd: float | None = None,
@@ -143,6 +188,7 @@ class BaseContext:
         amounts.add(usd, model, input_tokens, output_tokens)
         if step is None:
             key = self._calls.keys.next("cost", *amounts.fields.items())
+            self._execution.add_prices(amounts)
             key += f":{generation}" if (generation := self._execution.history.generation) else ""
             self._execution.journal.add({"key": key, "name": "cost", **amounts.fields})
 
@@ -154,6 +200,8 @@ class BaseContext:
         backoff: Duration | None = None,
         no_retry: ExceptionClasses | None = None,
         key: str | None = None,
+        uses: Resources | None = None,
+        record_inputs: bool | None = None,
     ) -> Self:
         """Return a copy of this context whose steps have the given options.
 
@@ -167,6 +215,9 @@ class BaseContext:
             no_retry: Exception classes that are not retried.
             key: Identifies a step or a wait within its task. A replay then uses the recorded outcome, even
                 if the call's name, place or inputs have changed.
+            uses: Limits from `App.limit` that count each try of a step, across all workers. A step waits
+                for its turn before its `timeout` starts.
+            record_inputs: Whether to store a step's inputs for people to read. Default: as for the app.
 
         Returns:
             The new context.
@@ -185,6 +236,8 @@ class BaseContext:
             "backoff": None if backoff is None else _duration("a step's backoff", backoff),
             "no_retry": None if no_retry is None else exception_classes(no_retry, "no_retry"),
             "key": None if key is None else str(key),
+            "uses": None if uses is None else _resources(uses),
+            "record_inputs": record_inputs,
         }
         changes = {name: value for name, value in given.items() if value is not None}
         return type(self)(self._calls, replace(self._options, **changes))
@@ -285,6 +338,33 @@ class BaseContext:
         again.until_us = question.until_us
         return again
 
+    def _receive(self, hint: Any, mailbox: str, timeout: Duration | None) -> Receive:
+        if not isinstance(mailbox, str) or not re.match(NAME_PATTERN, mailbox):
+            raise Failed(
+                f"{mailbox!r} cannot name a mailbox: use lowercase letters, digits and `._-`", retry=False
+            )
+        seconds = None if timeout is None else _duration("the timeout of receive", timeout)
+        return self._placed(Receive(mailbox, hint, seconds), lambda: ["receive", mailbox])
+
+    def _message(self, wait: Receive, entry: Entry) -> Any:
+        if isinstance(event := entry.event, events.Expired):
+            raise self._execution.raising(
+                MessageTimeout(f"no message arrived within {wait.seconds or 0:g} s"), entry
+            )
+        try:
+            value, problem = values.from_json(entry.output, wait.hint), "it has an earlier type"
+        except values.InvalidValue as error:
+            value, problem = None, str(error)[:DETAIL_CHARS_MAX]
+            if not isinstance(event, events.Refused):
+                self._execution.changed(
+                    f"a message that was received earlier does not fit its type: {problem}"
+                )
+        if isinstance(event, events.Refused):
+            raise self._execution.raising(
+                InvalidMessage(f"message {event.number} is not valid: {problem}", entry.output), entry
+            )
+        return value
+
     def _children(self, task: Task[..., Any], calls: list[tuple[Any, Any]]) -> Children:
         _check_task(task)
         try:
@@ -317,6 +397,15 @@ class BaseContext:
         except values.InvalidValue as error:
             difference = f"the result of child {child['task_id']} does not fit the type of {task.name}"
             self._execution.changed(f"{difference}: {error}")
+
+
+def _resources(uses: Resources) -> tuple[str, ...]:
+    names = resource_names(uses)
+    if len(names) > RESOURCES_PER_TASK_MAX or not all(
+        re.match(RESOURCE_PATTERN, str(name)) for name in names
+    ):
+        raise Failed(f"a step cannot use {names!r}: name a few resources, without patterns", retry=False)
+    return tuple(sorted(set(names)))
 
 
 def _check_task(task: object) -> None:
@@ -377,7 +466,7 @@ class TaskContext(BaseContext):
         Args:
             name: The step's name. Names need not be unique.
             function: An async function, or a synchronous one, which runs in its own thread.
-            *args: The function's arguments. Only a hash is stored, to recognise the step on a replay.
+            *args: The function's arguments. They are stored shortened and redacted, for people to read.
             **kwargs: The function's keyword arguments.
 
         Returns:
@@ -430,6 +519,37 @@ class TaskContext(BaseContext):
             ApprovalTimeout: No answer arrived in time.
         """
         return GuardedApproval(self._ask(self._question(question, answer_type, timeout)), self._execution)
+
+    @overload
+    def receive(
+        self, message_type: type[T], *, mailbox: str = ..., timeout: Duration | None = None
+    ) -> Coroutine[Any, Any, T]: ...
+    @overload
+    def receive(
+        self, message_type: Any = Any, *, mailbox: str = ..., timeout: Duration | None = None
+    ) -> Coroutine[Any, Any, Any]: ...
+    def receive(
+        self, message_type: Any = Any, *, mailbox: str = DEFAULT_MAILBOX, timeout: Duration | None = None
+    ) -> Coroutine[Any, Any, Any]:
+        """Take the next message that `Handle.send` has sent, waiting for one without holding a worker.
+
+        Messages are kept in order from the moment that the task is enqueued. A call that is cancelled or
+        times out takes none.
+
+        Args:
+            message_type: The type of the message, such as a dataclass or a Pydantic model.
+            mailbox: The name of a mailbox, to keep different kinds of message apart.
+            timeout: How long to wait, in seconds or as a `timedelta`. By default there is no limit.
+
+        Returns:
+            The message.
+
+        Raises:
+            MessageTimeout: No message arrived in time.
+            InvalidMessage: The next message has another type.
+        """
+        wait = self._receive(message_type, mailbox, timeout)
+        return self._wait(wait, partial(self._message, wait))
 
     def call(self, task: Task[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
         """Run another task as a child, and wait for its result without holding a worker.
@@ -524,7 +644,7 @@ class SyncTaskContext(BaseContext):
         Args:
             name: The step's name. Names need not be unique.
             function: The function, which runs in the calling thread.
-            *args: The function's arguments. Only a hash is stored, to recognise the step on a replay.
+            *args: The function's arguments. They are stored shortened and redacted, for people to read.
             **kwargs: The function's keyword arguments.
 
         Returns:
@@ -570,6 +690,32 @@ class SyncTaskContext(BaseContext):
         while isinstance(answer, Question):
             answer = self._answer(answer, self._calls.wait_blocking(answer))
         return answer
+
+    @overload
+    def receive(self, message_type: type[T], *, mailbox: str = ..., timeout: Duration | None = None) -> T: ...
+    @overload
+    def receive(
+        self, message_type: Any = Any, *, mailbox: str = ..., timeout: Duration | None = None
+    ) -> Any: ...
+    def receive(
+        self, message_type: Any = Any, *, mailbox: str = DEFAULT_MAILBOX, timeout: Duration | None = None
+    ) -> Any:
+        """Take the next message that `Handle.send` has sent, waiting for one without holding a worker.
+
+        Args:
+            message_type: The type of the message, such as a dataclass or a Pydantic model.
+            mailbox: The name of a mailbox, to keep different kinds of message apart.
+            timeout: How long to wait, in seconds or as a `timedelta`. By default there is no limit.
+
+        Returns:
+            The message.
+
+        Raises:
+            MessageTimeout: No message arrived in time.
+            InvalidMessage: The next message has another type.
+        """
+        wait = self._receive(message_type, mailbox, timeout)
+        return self._message(wait, self._calls.wait_blocking(wait))
 
     def call(self, task: Task[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Run another task as a child, and wait for its result without holding a worker.

@@ -22,6 +22,8 @@ class Declaration:
 
     Attributes:
         fields: The fixed arguments for `Tessera.enqueue`, such as `queue` and `kind`.
+        budget: The declared `budget_usd` and `budget_tokens`.
+        records_inputs: True if the inputs of steps are stored for people to read.
         attempts: The number of failures after which the task is dead, or None to use the queue's
             `max_attempts`.
         limit: The concurrency and rate limits (`at_once`, `per_minute`), or None if neither is set.
@@ -29,7 +31,13 @@ class Declaration:
     """
 
     def __init__(
-        self, function: Callable[..., Any], given: TaskOptions, queue: str, namespace: Mapping[str, Any]
+        self,
+        function: Callable[..., Any],
+        given: TaskOptions,
+        queue: str,
+        namespace: Mapping[str, Any],
+        *,
+        records_inputs: bool = True,
     ) -> None:
         options.check_names(given, TaskOptions.__optional_keys__, "@app.task")
         self.function = function
@@ -38,6 +46,11 @@ class Declaration:
         self.parameters = Parameters(function, self.name, namespace)
         self.fields = {"queue": queue, "kind": self.name, **options.spec_fields(given)}
         options.check_request(models.TaskSpec, self._where, brief={}, **self.fields)
+        # The worker sets it, so it also applies if a schedule, a command or a parent enqueues the task.
+        self.budget: dict[str, Any] = {
+            name: self.fields.pop(name) for name in options.BUDGET_NAMES if name in self.fields
+        }
+        self.records_inputs = records_inputs
         self.queue: str = self.fields["queue"]
         self.attempts = self._attempts(given.get("retries"))
         self.no_retry = exception_classes(given.get("no_retry", ()), "no_retry")

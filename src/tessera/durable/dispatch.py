@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from traceback import walk_stack
 from typing import Any, Final
 
@@ -227,7 +227,20 @@ class Dispatcher:
             await self.waits.family.load_legacy()
         if execution.history.cancellation is None:
             await self.waits.family.withdraw_requeued()
+            await self._set_budget()
+        for key, name in list(execution.history.streamed.items()):  # of steps that were interrupted
+            if (record := execution.history.records.get(key)) is None or record.end is None:
+                execution.emit(key, name, None)
         execution.replay, execution.is_open = Replay(execution.history, "", execution.labels), True
+
+    async def _set_budget(self) -> None:
+        """Give the task its declared budget. Whoever enqueued it may not have known the declaration."""
+        execution, held = self.execution, self.execution.held
+        if execution.policy.budget and not (execution.has_budget or execution.policy.is_dry_run):
+            await held.request(
+                partial(held.link.store.start_step, held.lease.task_id, **execution.policy.budget)
+            )
+            execution.has_budget = True
 
     def _branch(self) -> Branch:
         if threading.get_ident() != self._thread:  # known by what it works on, because pools reuse threads

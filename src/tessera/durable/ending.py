@@ -10,15 +10,24 @@ from msgspec import structs
 
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.durable.dispatch import Dispatcher
-from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, EndOfHistory, Rerun, Suspended
+from tessera.durable.errors import (
+    ApprovalTimeout,
+    ContinueAsNew,
+    EndOfHistory,
+    MessageTimeout,
+    OverBudget,
+    Rerun,
+    Suspended,
+)
 from tessera.durable.execution import Execution
 from tessera.durable.history import entries as events
 from tessera.durable.history.entries import CONTINUED, digest
 from tessera.durable.pauses import leaves
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait
+from tessera.worker import reports
 from tessera.worker.guarded_tasks import as_failure
-from tessera.worker.outcomes import Failed
+from tessera.worker.outcomes import Failed, Suspend
 
 AGAIN: Final = object()  # in place of a result: run the function again under the same lease
 CLEANED_UP: Final = object()  # in place of the result of a task that cleans up after a cancelled one
@@ -57,6 +66,9 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
 
 async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     execution, interruption = calls.execution, calls.execution.interruption
+    if isinstance(interruption, OverBudget):
+        fields = {"await_budget": True, "wake_in": None, "needs_cleanup": execution.needs_cleanup}
+        return Suspend(fields, reports.RELEASED, "waiting for more budget"), None
     if type(interruption) is Suspended or (calls.waits.suspended and not interruption):
         return await calls.waits.suspension(calls.waits.suspended), None
     if interruption is not None and not isinstance(interruption, Rerun):
@@ -107,7 +119,7 @@ def _as_reported(execution: Execution, error: BaseException) -> BaseException:
     standing = [
         each for each in _entries_behind(execution, error) if not each.bit & execution.history.setbacks
     ]
-    is_final = isinstance(error, TaskFailed | ApprovalTimeout)
+    is_final = isinstance(error, TaskFailed | ApprovalTimeout | MessageTimeout)
     if is_final:
         summary = "; ".join([*getattr(error, "__notes__", ()), summary])
     if standing and not (isinstance(error, Failed) and not error.retry):
@@ -132,7 +144,10 @@ def _let_failures_stand(execution: Execution) -> None:
 
 
 def _is_interruption(event: events.Event) -> bool:
-    return isinstance(event, events.Abandoned | events.Expired) and event.call.kind != "question"
+    return isinstance(event, events.Abandoned | events.Expired) and event.call.kind not in (
+        "question",
+        "message",
+    )
 
 
 async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseException | None]:
@@ -184,5 +199,5 @@ async def _continue(calls: Dispatcher, request: ContinueAsNew) -> None:
     if calls.waits.has_changes:
         await calls.waits.update()
     generation = history.generation + 1
-    event = events.Continued(digest(journal.scope, generation), generation)
+    event = events.Continued(digest(journal.scope, generation), generation, history.received)
     history.append(event, output=request.brief, key=f"{CONTINUED}{generation:012}")

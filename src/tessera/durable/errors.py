@@ -28,12 +28,32 @@ class ApprovalTimeout(TimeoutError):
     """An approval was not answered within its `timeout`."""
 
 
+class MessageTimeout(TimeoutError):
+    """No message arrived within the `timeout` of `context.receive`."""
+
+
+class InvalidMessage(ValueError):
+    """A message does not match the type that `context.receive` expects. The next call gets the next one.
+
+    Attributes:
+        value: The message, as plain JSON.
+    """
+
+    def __init__(self, text: str, value: Any = None) -> None:
+        super().__init__(text)
+        self.value = value
+
+
 class Suspended(BaseException):
     """Raised to exit a synchronous task function that has to wait. The function is replayed later."""
 
 
 class Rerun(Suspended):
     """Raised to exit a task function that has to be replayed immediately."""
+
+
+class OverBudget(Suspended):
+    """Raised to exit a task function whose next step must wait until a person allows more spending."""
 
 
 class EndOfHistory(Suspended):

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, TypeVar
 
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.timestamps import instant_us
-from tessera.durable.errors import CodeChanged, EndOfHistory
+from tessera.durable import prices
+from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.calls import Call
-from tessera.durable.history.entries import CLEANING, Entry
+from tessera.durable.history.entries import CLEANING, Entry, digest
 from tessera.durable.history.log import History, Record
 from tessera.durable.history.replay import OnChange, Replay, describe_change
 from tessera.durable.journal import Journal
 from tessera.durable.pauses import leaves
 from tessera.durable.scheduling.loop_hooks import unobserved
+from tessera.durable.usage import Usage
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
 from tessera.worker.outcomes import Stopped
@@ -42,6 +44,8 @@ class Policy:
         encode_arguments: Converts positional and keyword arguments to a brief.
         takes_context: True if the function has a parameter for its context.
         is_dry_run: Only replay. Nothing is written, and `EndOfHistory` is raised before any new work.
+        budget: The declared `budget_usd` and `budget_tokens`, for a task that has no budget yet.
+        records_inputs: Store the inputs of steps for people to read.
     """
 
     on_change: OnChange = "fail"
@@ -50,6 +54,8 @@ class Policy:
     encode_arguments: Callable[[Any, Any], dict[str, Any]] = lambda args, kwargs: dict(kwargs)
     takes_context: bool = True
     is_dry_run: bool = False
+    budget: Mapping[str, Any] = field(default_factory=dict)
+    records_inputs: bool = True
 
 
 class Execution:
@@ -79,13 +85,13 @@ class Execution:
     def __init__(self, worker: Context, policy: Policy) -> None:
         self.worker, self.policy = worker, policy
         self.held, worker.held_lease.will_retry = worker.held_lease, policy.will_retry
-        self.journal = Journal(self.held)
+        self.journal = Journal(self.held, self._submit)
         self.history = History(self.journal.save)
         self.root = Branch()
         self.labels = {"": self.root}  # the unfinished branches
         self.interruption: BaseException | None = None
         self.is_open = self.is_over = self.needs_cleanup = self.has_run_step = False
-        self.is_unordered = False
+        self.is_unordered, self.has_budget = False, self.held.lease.has_budget is True
         self.redone: dict[int, Callable[[], None]] = {}
         self.collected: dict[Entry, BaseException] = {}
         self.running: dict[Call, asyncio.Task[Any] | None] = {}
@@ -107,7 +113,27 @@ class Execution:
     @property
     def is_finishing_steps(self) -> bool:
         """True while a stop waits for the running steps, which an exception in the function might cancel."""
-        return isinstance(self.interruption, Stopped) and bool(self.worker.activity.steps)
+        return isinstance(self.interruption, Stopped | OverBudget) and bool(self.worker.activity.steps)
+
+    def must_stop(self, *, is_outermost: bool) -> bool:
+        """Return True if a step must not start. Unless the lease is lost, one inside a running step may."""
+        is_ending = self.worker.stopping or isinstance(self.interruption, OverBudget)
+        return self.worker.lost or (is_ending and is_outermost)
+
+    def emit(self, key: str, name: str, chunk: bytes | None) -> None:
+        """Add a step's chunk to the task's stream. For None, reset the step if it has emitted anything."""
+        history = self.history
+        with history.lock:
+            if chunk is not None and key not in history.streamed:
+                history.append(events.Emitted(key), name)
+            if key in history.streamed and not self.policy.is_dry_run:
+                self.journal.stream.add(digest(self.journal.scope, key)[:12], name, chunk)
+
+    def add_prices(self, usage: Usage) -> None:
+        """Complete the costs in `usage`, and warn if the task's budget cannot count some."""
+        for model in usage.add_prices():
+            if self.has_budget:
+                prices.warn_of_unpriced(model)
 
     def check(self) -> None:
         """Raise if this run was interrupted or has ended. Call this before each step and wait."""
@@ -129,6 +155,7 @@ class Execution:
         if self.policy.on_change != "rerun":
             self.changed(describe_change(call, replaced))
         self.replay.diverge(replaced)
+        self.emit(replaced.identity.key, replaced.name, None)
 
     def deliver(self, call: Call, entry: Entry) -> None:
         """Note that the function receives a call's outcome."""

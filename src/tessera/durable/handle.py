@@ -13,10 +13,14 @@ import msgspec
 from tessera import models
 from tessera.core.errors import InvalidRequest, InvalidState
 from tessera.core.limits import SECOND_US
+from tessera.core.names import DEFAULT_MAILBOX
+from tessera.core.plain_json import plain_json
 from tessera.core.states import ENDED_STATES
 from tessera.durable.context import current_context
 from tessera.durable.history.entries import RESULT
+from tessera.durable.streams.reader import Stream
 from tessera.durable.usage import running_step
+from tessera.library.steps import step_key
 from tessera.worker import Failed
 from tessera.worker.outages import Outage
 
@@ -47,7 +51,7 @@ def refuse_in_task(message: str) -> None:
 
 
 class Handle(Generic[R]):
-    """A reference to an enqueued task, used to get its result or cancel it.
+    """A reference to an enqueued task, used to follow it, send it messages, get its result or cancel it.
 
     If the task is requeued under a new id, the handle refers to the new task. In async code, `await handle`
     returns the result.
@@ -97,6 +101,85 @@ class Handle(Generic[R]):
         except InvalidState:
             return False
         return True
+
+    def send(self, value: Any, *, mailbox: str = DEFAULT_MAILBOX, key: str | None = None) -> None:
+        """Send the task a message, which it gets from `context.receive`. The message is durable on return.
+
+        Args:
+            value: A JSON value, a dataclass or a model, of up to 128 KiB as JSON.
+            mailbox: The name of one of the task's mailboxes.
+            key: Identifies the message, such as a webhook's delivery id. Sending it again adds nothing.
+
+        Raises:
+            InvalidState: The task has ended, or has 1,000 unread messages.
+            InvalidRequest: The task is waiting for a message of another type.
+            IdempotencyConflict: The key was used for a different message.
+            NotFound: The task does not exist.
+        """
+        refuse_in_task(
+            "send a message inside a step, with key=context.idempotency_key: each replay would send it again"
+        )
+        key = (
+            self._task.app._connection.runtime.new_id("m_") if key is None else key
+        )  # for the client's retries
+        self._task.app.store.send_message(self._task_id, plain_json(value), mailbox=mailbox, key=key)
+
+    async def send_async(self, value: Any, *, mailbox: str = DEFAULT_MAILBOX, key: str | None = None) -> None:
+        """Send the task a message as `send` does, without blocking the event loop.
+
+        Args:
+            value: A JSON value, a dataclass or a model.
+            mailbox: The name of one of the task's mailboxes.
+            key: Identifies the message. Sending it again adds nothing.
+        """
+        await asyncio.to_thread(self.send, value, mailbox=mailbox, key=key)
+
+    def stream(self, after: str | None = None) -> Stream:
+        """Follow what the task's steps emit, until the task has ended. The wait continues during an outage.
+
+        Args:
+            after: The `id` of the last event that was received, such as a browser's `Last-Event-ID` header.
+                Default: start at the beginning.
+
+        Returns:
+            The events, for `for` or `async for`. For a `chunk`, append its `data` to the output of its
+            `step`. For a `reset`, clear that output, or all output if `step` is None.
+
+        Example:
+            async for event in handle.stream(after=last_event_id):
+                yield event.server_sent()
+        """
+        self._check_may_wait()
+        return Stream(self._task.app._streams, self._task_id, after)
+
+    def cost(self) -> models.WorkflowCost:
+        """Add up the cost of the task, its retries and all their children.
+
+        Returns:
+            The dollars and tokens so far, and the state of the budget if there is one.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        return self._task.app.store.workflow_cost(self._task_id)
+
+    def rerun(self, from_step: str | None = None) -> Handle[R]:
+        """Run the task again as a new task, in whatever state it is. This needs admin permission.
+
+        Args:
+            from_step: The name or key of the first step to run again. The results that were recorded before
+                it are reused. If steps share the name, the last one is meant. Default: reuse none.
+
+        Returns:
+            A handle for the new task.
+
+        Raises:
+            NotFound: The task or the step does not exist.
+        """
+        refuse_in_task("call rerun inside a step: each replay would start another task")
+        store, task_id = self._task.app.store, self._view().task_id
+        key = None if from_step is None else step_key(store, task_id, from_step)
+        return Handle(self._task, store.rerun(task_id, key))
 
     def result(self, timeout: float | None = None) -> R:
         """Wait until the task has ended, and return its result.

@@ -20,7 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.declaration import Declaration
 from tessera.durable.ending import CLEANED_UP
-from tessera.durable.errors import ApprovalTimeout
+from tessera.durable.errors import ApprovalTimeout, MessageTimeout
 from tessera.durable.execution import Policy
 from tessera.durable.history.entries import RESULT
 from tessera.durable.interception import interceptor
@@ -57,7 +57,15 @@ class TaskHandler:
     def policy(self, lease: models.Lease) -> Policy:
         """Return how to run the task function under a lease."""
         task, parameters, will_retry = self._task, self._task.parameters, partial(self._will_retry, lease)
-        return Policy(task.on_change, will_retry, task.function, parameters.brief, parameters.takes_context)
+        return Policy(
+            task.on_change,
+            will_retry,
+            task.function,
+            parameters.brief,
+            parameters.takes_context,
+            budget=task.budget,
+            records_inputs=task.records_inputs,
+        )
 
     def call(self, context: TaskContext | SyncTaskContext, *, may_leave: bool = False) -> Any:
         """Call the task function with its current arguments. Raise `Failed` if they are invalid.
@@ -132,7 +140,12 @@ class TaskHandler:
         return None if _is_final(error) else release_for(error, self._limits, uses, now_seconds)
 
     def _final_causes(self, error: BaseException) -> list[BaseException]:
-        never = (TaskFailed, ApprovalTimeout, *self._task.no_retry)  # the first two need a person
+        never = (
+            TaskFailed,
+            ApprovalTimeout,
+            MessageTimeout,
+            *self._task.no_retry,
+        )  # the first three need a person
         return [each for each in leaves(error) if isinstance(each, never) or _is_final(each)]
 
     def _is_exhausted(self, lease: models.Lease, failures: int) -> bool:

@@ -6,8 +6,8 @@ Coroutines run on the worker's event loop. The other methods are safe in any thr
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
-from functools import partial
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from functools import cached_property, partial
 from itertools import count
 from typing import Any, Final
 
@@ -23,11 +23,14 @@ from tessera.durable.history.entries import (
     SCOPE,
     AnyEvent,
     Continued,
+    Emitted,
     Entry,
+    Forked,
     Returned,
     Row,
     digest,
 )
+from tessera.durable.streams.writer import StreamWriter
 from tessera.library import Tessera
 from tessera.worker.held_lease import HeldLease
 from tessera.worker.outcomes import Failed
@@ -52,7 +55,12 @@ class Journal:
         barrier: The key of the last row that must be durable before an effect starts.
     """
 
-    def __init__(self, held: HeldLease) -> None:
+    def __init__(
+        self, held: HeldLease, start: Callable[[Coroutine[Any, Any, None]], object] = asyncio.ensure_future
+    ) -> None:
+        """`start` runs a coroutine in the background, on the worker's loop."""
+        self._start = start
+        self._announcements: list[str] = []  # the keys of the `Emitted` rows that may not be durable
         self.scope = self.barrier = ""
         self.is_legacy = False
         self.stored: set[str] = set()
@@ -61,6 +69,11 @@ class Journal:
         self._sending = asyncio.Lock()
         self._numbers = count(1)
         self._run, self._bytes_max = "", limits.BLOB_BYTES_MAX  # per request
+
+    @cached_property
+    def stream(self) -> StreamWriter:
+        """What the steps emit. It is written before their outcomes, because a replay does not emit it."""
+        return StreamWriter(self._held, self._start, self._announce)
 
     async def create(self) -> list[Entry]:
         """Start the history. Return its entries if it exists already, as it does after a requeue."""
@@ -86,8 +99,8 @@ class Journal:
         entries = legacy.convert([row for row in rows if legacy.is_legacy(row)], self._held.lease.inputs)
         self.is_legacy |= bool(entries)
         entries += [await self._entry(row) for row in rows if not legacy.is_legacy(row)]
-        if entries and isinstance(first := entries[0].event, Continued):
-            self.scope = first.scope
+        scopes = [each.event.scope for each in entries if isinstance(each.event, Continued | Forked)]
+        self.scope = scopes[-1] if scopes else self.scope
         return entries
 
     async def pages(self, field: str, read: Callable[[int], Awaitable[Any]]) -> list[Any]:
@@ -122,6 +135,8 @@ class Journal:
             detail, output = _OVERSIZED, {"output": output, "detail": detail}
         row = {"key": entry.key, "name": entry.name, "kind": "internal", "detail": detail, "output": output}
         self.add(row | columns)
+        if isinstance(entry.event, Emitted):
+            self._announcements.append(entry.key)
 
     def add(self, row: Row) -> None:
         """Queue a row, unless one with its key was loaded."""
@@ -138,10 +153,14 @@ class Journal:
             StaleLease: The lease has ended. Nothing more can be recorded.
             Failed: A proxy rejects a row even in small parts.
         """
+        if until is None and self._is_streaming:
+            await self.stream.flush()
         async with self._sending:
             while self.unsent if until is None else until in self.unsent:
                 try:
                     if rows := [await self._within_limit(*item) for item in self._next_batch()]:
+                        if self._is_streaming:
+                            await self.stream.flush()
                         await self._held.request(partial(self._send, rows))
                         self._sent(rows)
                 except InvalidRequest as error:  # a proxy may limit the size of a request
@@ -157,6 +176,8 @@ class Journal:
         Both may send the same rows. That is harmless, because the first write of a key wins.
         """
         batch = [*filter(None, [self.unsent.get(only)])] if only else self._next_batch()
+        if not only and self._is_streaming:
+            return
         if batch and all(len(text) <= limits.STEP_OUTPUT_BYTES_MAX for _, text in batch):
             rows = [row | {"output": msgspec.json.decode(text)} for row, text in batch]
             try:
@@ -164,6 +185,17 @@ class Journal:
             except TesseraError:
                 return
             self._sent([] if only else rows)  # a row that overtook others stays queued, as their `barrier`
+
+    @property
+    def _is_streaming(self) -> bool:
+        return "stream" in vars(self) and self.stream.is_pending
+
+    async def _announce(self) -> None:
+        """Record which steps have emitted, for the next run to reset. These rows may overtake others."""
+        while keys := self._announcements[: limits.STEPS_PER_RECORD_MAX]:
+            if rows := [queued[0] for queued in map(self.unsent.get, keys) if queued]:
+                await self._held.request(partial(self._send, rows))
+            del self._announcements[: len(keys)]
 
     def _page(self, after: int) -> Awaitable[models.Steps]:
         start = None if after else CONTINUED

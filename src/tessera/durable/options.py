@@ -23,7 +23,8 @@ _DURATIONS: Final = {
     "unique_for": "unique_seconds",
 }
 _warn_once: Final = cache(logging.getLogger("tessera").warning)
-_SAME_NAMES: Final = ("queue", "task_id", "priority", "title", "effect_class", "depends_on")
+BUDGET_NAMES: Final = ("budget_usd", "budget_tokens")
+_SAME_NAMES: Final = ("queue", "task_id", "priority", "title", "effect_class", "depends_on", *BUDGET_NAMES)
 
 
 class Timedelta(Protocol):
@@ -47,6 +48,8 @@ class CommonOptions(TypedDict, total=False):
     effect_class: str
     cancel_after: Duration
     unique_for: Duration
+    budget_usd: float
+    budget_tokens: int
 
 
 class CallOptions(CommonOptions, total=False):
@@ -120,10 +123,14 @@ def spec_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     fields = {name: options[name] for name in _SAME_NAMES if name in options}
     fields |= {field: seconds(options[name]) for name, field in _DURATIONS.items() if name in options}
     for name in options.keys() & {"uses", "alone"}:
-        given = options[name]
-        listed = given if isinstance(given, list | tuple) else [given]
-        fields[name] = [item.resource if isinstance(item, Limit) else item for item in listed]
+        fields[name] = resource_names(options[name])
     return fields
+
+
+def resource_names(given: Resources) -> list[str]:
+    """Return the names of one or several limits or resources."""
+    listed: Any = given if isinstance(given, list | tuple) else [given]
+    return [item.resource if isinstance(item, Limit) else item for item in listed]
 
 
 def keep_limits(where: str, uses: list[str], declared: Sequence[str], limits: Collection[str]) -> list[str]:

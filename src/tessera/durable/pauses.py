@@ -27,11 +27,12 @@ class Limit(Struct, frozen=True):
 
     Attributes:
         resource: The resource's name.
-        at_once: The maximum number of running tasks that use the resource.
-        per_minute: The maximum number of such tasks that start in any minute.
+        at_once: The maximum number of running tasks, and of running steps, that use the resource.
+        per_minute: The maximum number of such tasks, and of such steps, that start in any minute.
         pause_on: Rate limit exceptions. When a task raises one, the resource is paused.
         pause_seconds: The length of a pause if the exception carries no Retry-After value.
         pause_if: A function that recognises rate limit exceptions, if one was passed as `pause_on`.
+        tokens_per_minute: The maximum number of tokens that steps use in any minute.
     """
 
     resource: str
@@ -40,6 +41,7 @@ class Limit(Struct, frozen=True):
     pause_on: tuple[type[BaseException], ...]
     pause_seconds: float
     pause_if: Callable[[Any], bool] | None = None
+    tokens_per_minute: int | None = None
 
 
 def is_rate_limit(error: BaseException) -> bool:

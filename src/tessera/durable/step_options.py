@@ -16,13 +16,15 @@ RETRY_AFTER_SECONDS_MAX: Final = 600.0  # the worker keeps its lease meanwhile
 
 @dataclass(frozen=True)
 class StepOptions:
-    """A call's explicit key, and a step's retries and timeout. Durations are in seconds."""
+    """A call's explicit key, and a step's retries, timeout and resources. Durations are in seconds."""
 
     key: str | None = None
     retries: int | None = None
     timeout: float | None = None
     backoff: float = 1.0
     no_retry: tuple[type[BaseException], ...] = ()
+    uses: tuple[str, ...] = ()
+    record_inputs: bool | None = None
 
     def is_retryable(self, error: Exception) -> bool:
         """Return True unless `error` rules out another try."""

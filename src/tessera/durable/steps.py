@@ -16,13 +16,14 @@ from typing import Any, Final
 from tessera.core.errors import StaleLease
 from tessera.core.limits import SECOND_US
 from tessera.core.plain_json import InvalidValue
-from tessera.durable import threads, values
+from tessera.durable import admission, prices, threads, values
 from tessera.durable.dispatch import Dispatcher, Inside, inside
+from tessera.durable.errors import OverBudget
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import THREAD
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, digest
-from tessera.durable.inputs import Inputs
+from tessera.durable.inputs import Inputs, display
 from tessera.durable.interception import interceptor
 from tessera.durable.scheduling import loop_hooks
 from tessera.durable.step_options import StepOptions
@@ -37,6 +38,9 @@ from tessera.worker.outcomes import Failed, Stopped
 # If the history lacks what cancelled a step, a replay waits this much longer for it to happen again.
 CANCEL_MARGIN_SECONDS: Final = 1.0
 POLL_SECONDS: Final = 0.1  # while a step waits to start
+_STREAM_ADVICE: Final = (
+    ". Read the stream inside the step, pass its chunks to context.emit, and return the whole"
+)
 
 
 class Step(Call):
@@ -62,6 +66,8 @@ class Step(Call):
             self._execution.interrupt(Failed(message, retry=False))
         super().__init__("step", name, inputs or calls.reader.of_step(name, function))
         self._usage, self._seconds, self._was_alone = Usage(), 0.0, True
+        self._columns: dict[str, Any] = {}  # of the current try's row
+        self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock stands still
         self._activity = activity.Activity(
             f"step {name!r}", None, options.timeout, calls.execution.worker.activity
         )
@@ -192,9 +198,10 @@ class Step(Call):
 
     async def _attempts(self) -> Any:
         execution, seconds, pause = self._execution, self._options.timeout, 0.0
+        is_outermost = inside.get() is None
         while True:
             for delay in self._delays(pause):
-                await (asyncio.sleep(delay) if delay else execution.on_loop(execution.prepare_effect()))
+                await (asyncio.sleep(delay) if delay else execution.on_loop(self._prepare(is_outermost)))
             try:
                 with self._attempt(asyncio.current_task()) as function:
                     return await (_called(function) if seconds is None else self._within(seconds, function))
@@ -209,7 +216,7 @@ class Step(Call):
                 if delay:
                     threading.Event().wait(delay)
                 else:
-                    execution.blocking(execution.prepare_effect())
+                    execution.blocking(self._prepare(inside.get() is None))
             try:
                 with self._attempt(threading.current_thread()) as function, loop_hooks.paused():
                     if seconds is None:
@@ -226,20 +233,31 @@ class Step(Call):
     def _delays(self, pause: float) -> Iterator[float]:
         """Yield the seconds to sleep before the step may start, and 0 when its effect must be prepared.
 
-        If the worker is stopping, raise `Stopped` once the running steps have finished. Steps inside those
-        still start.
+        If the worker is stopping or the budget is spent, end the run once the running steps have finished.
+        Steps inside those still start.
         """
         execution, worker, is_outermost = self._execution, self._execution.worker, inside.get() is None
-        while pause > 0 and not (worker.lost or (worker.stopping and is_outermost)):
+        while pause > 0 and not execution.must_stop(is_outermost=is_outermost):
             yield min(pause, POLL_SECONDS)
             pause -= POLL_SECONDS
-        if not execution.is_ready_for_effect:
+        if self._needs_admission or not execution.is_ready_for_effect:
             yield 0
-        if worker.lost or (worker.stopping and is_outermost):
+        if execution.must_stop(is_outermost=is_outermost):
             execution.interruption = execution.interruption or (StaleLease() if worker.lost else Stopped())
             while execution.is_finishing_steps and not worker.lost:
                 yield POLL_SECONDS
             raise execution.interruption
+
+    @property
+    def _needs_admission(self) -> bool:
+        return self._execution.has_budget or bool(self._uses)
+
+    async def _prepare(self, is_outermost: bool) -> None:
+        execution, uses = self._execution, self._uses
+        await execution.prepare_effect()
+        if self._needs_admission:
+            self._columns = {"permit": execution.journal.new_key()} if uses else {}
+            await admission.admit(execution, uses, self._columns.get("permit"), is_outermost=is_outermost)
 
     async def _within(self, seconds: float, function: partial[Any]) -> Any:
         loop, step, worker, why = asyncio.get_running_loop(), self._activity, self._execution.worker, ""
@@ -304,7 +322,17 @@ class Step(Call):
         execution.check()
         execution.has_run_step, self._activity.runner = True, runner
         execution.worker.activity.steps.append(self._activity)
-        step = RunningStep(key, self.name, self._idempotency_key, self._usage)
+        step = RunningStep(
+            key, self.name, self._idempotency_key, self._usage, partial(execution.emit, key, self.name)
+        )
+        prices.load_soon()
+        records = (
+            execution.policy.records_inputs
+            if self._options.record_inputs is None
+            else self._options.record_inputs
+        )
+        if records and (text := display.describe(self._function, self.inputs.captured)):
+            self._columns["input"] = text
         tokens, start_us = (
             (
                 running_step.set(step),
@@ -317,6 +345,7 @@ class Step(Call):
             with _span(self.name):
                 yield self._function if test is None else test.step_function(self.name, self._function)
         finally:
+            step.emit = None  # a thread that has timed out may go on
             running_step.reset(tokens[0])
             inside.reset(tokens[1])
             activity.current.reset(tokens[2])
@@ -354,7 +383,8 @@ class Step(Call):
         """Return True unless the interruption of the run may have caused the step's exception."""
         cause = self._execution.interruption
         return cause is None or (
-            isinstance(cause, Stopped) and not isinstance(error, Stopped | asyncio.CancelledError)
+            isinstance(cause, Stopped | OverBudget)
+            and not isinstance(error, Stopped | asyncio.CancelledError)
         )
 
     # Recording
@@ -364,6 +394,7 @@ class Step(Call):
         execution, call = self._execution, self.identity
         is_cancelled = isinstance(error, asyncio.CancelledError)
         if error is not None and (execution.is_over or not self._is_own(error)):
+            execution.add_prices(self._usage)
             self._record_costs([self._usage.fields])
             raise error
         changes = self._changes()
@@ -380,9 +411,9 @@ class Step(Call):
             output, types, result = codec.dump(value, values.return_hint(self._function.func))
         except InvalidValue as invalid:
             self._append(events.Retried(call), None, invalid)
-            execution.interrupt(
-                Failed(f"the result of step {self.name!r} cannot be recorded: {invalid}", retry=False)
-            )
+            advice = _STREAM_ADVICE if hasattr(value, "__anext__") or hasattr(value, "__next__") else ""
+            message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
+            execution.interrupt(Failed(message, retry=False))
         self._take_output(entry := self._append(events.Returned(call, was_cancelled, changes, types), output))
         return entry, result
 
@@ -402,8 +433,11 @@ class Step(Call):
             return error.reason
 
     def _append(self, event: events.Event, output: Any, error: BaseException | None = None) -> Entry:
-        columns = {"kind": "step", "duration_seconds": self._seconds, **self._usage.fields}
+        self._execution.add_prices(self._usage)
+        columns = {"kind": "step", "duration_seconds": self._seconds, **self._usage.fields, **self._columns}
+        self._columns = {}
         if error is not None:
+            self._execution.emit(self.identity.key, self.name, None)
             columns["error"] = truncate_error(f"{type(error).__name__}: {text_of(error)}")
         self._record_costs([])
         return self._execution.history.append(event, self.name, output, **columns)

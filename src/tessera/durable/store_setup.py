@@ -67,8 +67,7 @@ class StoreSetup:
             self._of_tasks[Target(LIMIT, task.name, task.queue)] = task.limit
             self._of_tasks[Target(SCHEDULE, task.schedule_name, task.queue)] = task.schedule
         self._wanted = {target: settings for target, settings in self._of_tasks.items() if settings} | {
-            Target(SHARED_LIMIT, limit.resource): {"at_once": limit.at_once, "per_minute": limit.per_minute}
-            for limit in limits
+            Target(SHARED_LIMIT, limit.resource): targets.numbers(limit) for limit in limits
         }
 
     def create_queue(self, name: str) -> None:

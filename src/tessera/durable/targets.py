@@ -16,6 +16,7 @@ import msgspec
 
 from tessera import models
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, VersionConflict
+from tessera.durable.pauses import Limit
 from tessera.library import Tessera
 
 LIMIT, SHARED_LIMIT, SCHEDULE = "limit", "shared limit", "schedule"
@@ -76,10 +77,10 @@ def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dic
     }
     for queue in queues:
         limits = store.limits(queue, limit=1).limits
-        found |= {Target(LIMIT, limit.kind, queue): _numbers(limit) for limit in limits if limit.kind}
+        found |= {Target(LIMIT, limit.kind, queue): numbers(limit) for limit in limits if limit.kind}
     for resource in resources:
         shared = store.shared_limits(resource).limits
-        found |= {Target(SHARED_LIMIT, limit.resource): _numbers(limit) for limit in shared}
+        found |= {Target(SHARED_LIMIT, limit.resource): numbers(limit) for limit in shared}
     return found
 
 
@@ -190,8 +191,12 @@ def _task(schedule: models.Schedule) -> Any:
     return schedule.task  # the library has decoded it
 
 
-def _numbers(limit: models.QueueLimit | models.SharedLimit) -> Settings:
-    return {"at_once": limit.at_once, "per_minute": limit.per_minute}
+def numbers(limit: models.QueueLimit | models.SharedLimit | Limit) -> Settings:
+    """Return a limit's settings. Earlier releases recorded them without `tokens_per_minute`."""
+    tokens = getattr(limit, "tokens_per_minute", None)
+    return {"at_once": limit.at_once, "per_minute": limit.per_minute} | (
+        {"tokens_per_minute": tokens} if tokens else {}
+    )
 
 
 def _normal(settings: Settings) -> Settings:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Type
 import msgspec
 
 from tessera import models
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, IdempotencyConflict, NotFound, ScopeDenied
 from tessera.core.limits import BATCH_BYTES_MAX, TASKS_PER_BATCH_MAX, TITLE_CHARS_MAX
 from tessera.core.plain_json import InvalidValue
@@ -21,6 +22,7 @@ from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.options import CallOptions
 from tessera.durable.stored import results
 from tessera.durable.usage import idempotency_key
+from tessera.queue import titles
 
 if TYPE_CHECKING:
     from tessera.durable.app import App
@@ -32,7 +34,14 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 _READABLE_KEY: Final = re.compile(r"[\x21-\x7e]{1,150}")
-_NOT_FOR_CHILDREN: Final = ("delay", "cancel_after", "unique_key", "unique_for", "depends_on")
+_NOT_FOR_CHILDREN: Final = (
+    "delay",
+    "cancel_after",
+    "unique_key",
+    "unique_for",
+    "depends_on",
+    *options.BUDGET_NAMES,
+)
 _CHILD_FIELDS: Final[tuple[str, ...]] = (
     "queue",
     "kind",
@@ -112,6 +121,8 @@ class Task(Generic[P, R]):
                 effect_class: The task's allowed side effects, such as "read" or "write-repo".
                 cancel_after: Cancel the task if it has not ended this long after it was enqueued.
                 unique_for: How long to keep skipping duplicates after the task has succeeded.
+                budget_usd: The dollars that the task and its children may spend before a person is asked.
+                budget_tokens: The same limit in tokens. Either option replaces the whole declared budget.
 
         Returns:
             A task to enqueue, or to pass to `context.call` or `context.map`.
@@ -233,7 +244,7 @@ class Task(Generic[P, R]):
 
         Raises:
             InvalidValue: The arguments are not valid, or `Task.options` set `delay`, `cancel_after`,
-                `unique_key`, `unique_for` or `depends_on`.
+                `unique_key`, `unique_for`, `depends_on` or a budget.
         """
         if unsupported := [name for name in _NOT_FOR_CHILDREN if name in self._options]:
             raise InvalidValue("a child task cannot have this option").inside(unsupported[0])
@@ -268,15 +279,14 @@ class Task(Generic[P, R]):
         return dict(zip(names, args, strict=False)) | {name: kwargs[name] for name in names if name in kwargs}
 
     def _default_title(self, brief: Mapping[str, Any]) -> dict[str, str]:
-        """Return a `title` field that gives the sizes of list arguments, such as "index (docs: 120)".
-
-        This applies only to calls with at least one list argument and no string arguments. Other calls get
-        `{}`, and the store picks their title.
-        """
+        """Return a `title` field with the function's name and main arguments, such as "index (docs: 120)"."""
         sizes = [f"{name}: {len(value):,}" for name, value in brief.items() if isinstance(value, list)]
-        if not sizes or any(isinstance(value, str) for value in brief.values()):
-            return {}
-        return {"title": f"{self.name} ({', '.join(sizes)})"[:TITLE_CHARS_MAX]}
+        has_text = any(isinstance(value, str) for value in brief.values())
+        details = ", ".join(sizes) if sizes and not has_text else titles.of_brief(json_text(brief))
+        if details.startswith("{"):
+            scalars = ((name, value) for name, value in brief.items() if isinstance(value, int | float))
+            details = ", ".join(f"{name}: {value}" for name, value in scalars)
+        return {"title": (f"{self.name} ({details})" if details else self.name)[:TITLE_CHARS_MAX]}
 
     def _enqueuer(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[str]:
         """Validate the arguments, and return a step function that enqueues the task.

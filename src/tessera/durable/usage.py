@@ -6,9 +6,11 @@ import math
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import reduce
 from typing import Any, Final
 
 from tessera.core.limits import MODEL_CHARS_MAX
+from tessera.durable import prices
 
 # For each API, the counts that add up to the total.
 _COUNTS: Final = {
@@ -23,6 +25,13 @@ _COUNTS: Final = {
         ["candidates_token_count", "thoughts_token_count"],
     ),
 }
+_CACHED: Final = {
+    "cache_read_input_tokens": "cache_read_tokens",
+    "cache_creation_input_tokens": "cache_write_tokens",
+    "prompt_tokens_details.cached_tokens": "cache_read_tokens",
+    "input_tokens_details.cached_tokens": "cache_read_tokens",
+    "cached_content_token_count": "cache_read_tokens",
+}
 
 
 @dataclass
@@ -32,10 +41,12 @@ class Usage:
     Attributes:
         fields: The amounts of the model that was called last, named as in `record_steps`.
         other_models: The same fields for each other model that the step called, by its name.
+        cached: How many of the input tokens in `fields` were read from or written to a prompt cache.
     """
 
     fields: dict[str, Any] = field(default_factory=dict)
     other_models: dict[str, dict[str, Any]] = field(default_factory=dict)
+    cached: dict[str, int] = field(default_factory=dict)
 
     def add(
         self, usd: float | None, model: str | None, input_tokens: int | None, output_tokens: int | None
@@ -64,6 +75,12 @@ class Usage:
             usage := _part(response, "usage_metadata")
         ) is None:
             return
+        if "input_tokens" not in self.fields:
+            self.cached = {
+                name: count
+                for path, name in _CACHED.items()
+                if _is_count(count := reduce(_part, path.split("."), usage)) and count
+            }
         for name, spellings in _COUNTS.items():
             found = (
                 [count for part in parts if _is_count(count := _part(usage, part))] for parts in spellings
@@ -77,6 +94,22 @@ class Usage:
         for model in (_part(response, "model"), _part(response, "model_version")):
             if self.fields and isinstance(model, str) and model:
                 self.fields.setdefault("model", model[:MODEL_CHARS_MAX])
+
+    def add_prices(self) -> list[str]:
+        """Fill in the missing costs from list prices, and return the models that have none."""
+        unpriced = []
+        for fields in (self.fields, *self.other_models.values()):
+            tokens = {name: fields[name] for name in _COUNTS if fields.get(name)}
+            if tokens and "cost_usd" not in fields:
+                cached = self.cached if fields is self.fields else {}
+                if (
+                    "model" in fields
+                    and (cost := prices.usd(fields["model"], **tokens, **cached)) is not None
+                ):
+                    fields["cost_usd"] = cost
+                else:
+                    unpriced.append(fields.get("model", "(not named)"))
+        return unpriced
 
 
 def _uncounted_input(usage: object) -> int:
@@ -100,12 +133,13 @@ def _part(value: object, name: str) -> Any:
 
 @dataclass
 class RunningStep:
-    """A step whose function is running."""
+    """A step whose function is running. `emit` takes a chunk as JSON, and is None once the try has ended."""
 
     key: str
     name: str
     idempotency_key: Callable[[], str]
     usage: Usage = field(default_factory=Usage)
+    emit: Callable[[bytes], None] | None = None
 
 
 running_step: ContextVar[RunningStep | None] = ContextVar("tessera_running_step", default=None)

@@ -20,6 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
 from tessera.core.timestamps import rfc3339
 from tessera.handover.models import AnswerQuestion, AskQuestion, ListQuestions, QuestionRef, Questions
+from tessera.limits import budgets
 from tessera.queue import handover, input_schema, leases, schema_text, stored_questions, tasks
 from tessera.queue.models import Question
 from tessera.queue.overdue import TIMED_OUT
@@ -105,6 +106,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         )
     elif row.answer_schema is not None:
         input_schema.validate_input(document, row.answer_schema, "answer")
+    approval = budgets.Approval(tx, task, request.question_id)
     author = request.worker or _name_of(tx, caller)
     runtime.reach("answer.read")
 
@@ -112,6 +114,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         stored_questions.write_resumption(tx, caller, resumption, request.worker)
     else:
         write_answer(tx, caller, task, after, row, document, request.worker)
+    approval.write(tx, caller.key_id)
     runtime.reach("answer.written")
     return structs.replace(
         question,

@@ -68,7 +68,11 @@ class LimitMethods:
         return self._call("limits", queue=queue, limit=limit, after=after)
 
     def define_shared_limit(
-        self, resource: str, at_once: int | None = None, per_minute: int | None = None
+        self,
+        resource: str,
+        at_once: int | None = None,
+        per_minute: int | None = None,
+        tokens_per_minute: int | None = None,
     ) -> models.SharedLimit:
         """Set a concurrency or rate limit on a resource, such as a provider's account, in all queues.
 
@@ -83,6 +87,8 @@ class LimitMethods:
                 matching resource its own separate limit.
             at_once: The maximum number of tasks leased concurrently. Default: unlimited.
             per_minute: The maximum number of tasks started in any minute. Default: unlimited.
+            tokens_per_minute: The tokens that durable steps may use in any minute. Steps that use the
+                resource also have the first two limits, and are counted separately from tasks.
 
         Returns:
             The limit as stored.
@@ -90,7 +96,11 @@ class LimitMethods:
         Example:
             store.define_shared_limit("provider:openai", at_once=4, per_minute=120)
         """
-        return self._call("define_shared_limit", resource=resource, at_once=at_once, per_minute=per_minute)
+        # An older service rejects the newer field.
+        newer = {} if tokens_per_minute is None else {"tokens_per_minute": tokens_per_minute}
+        return self._call(
+            "define_shared_limit", resource=resource, at_once=at_once, per_minute=per_minute, **newer
+        )
 
     def remove_shared_limit(self, resource: str) -> models.RemovedSharedLimit:
         """Remove a shared limit. Requires admin permission for all queues.

@@ -7,6 +7,8 @@ from typing import Any
 
 from tessera import models
 from tessera.core.canonical_json import ordered_json
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
 from tessera.library.blobs import _joined
 
 
@@ -34,6 +36,8 @@ class StepMethods:
         - `blobs`: For a larger result, the hashes from `put_step_blob`, instead of `output`.
         - `kind`: "step", "sleep" or "internal".
         - `detail`: Up to 8 KiB of JSON metadata.
+        - `input`: The step's arguments, as up to 16,000 characters for people to read.
+        - `permit`: The name that `start_step` was given.
         - `error`, `duration_seconds`, `model`, `input_tokens`, `output_tokens` and `cost_usd`.
 
         Args:
@@ -53,7 +57,13 @@ class StepMethods:
         return recorded
 
     def steps(
-        self, task_id: str, after: int = 0, limit: int = 100, from_last: str | None = None
+        self,
+        task_id: str,
+        after: int = 0,
+        limit: int = 100,
+        from_last: str | None = None,
+        *,
+        inputs: bool = False,
     ) -> models.Steps:
         """Read one page of a task's steps, in the order in which they were recorded.
 
@@ -62,6 +72,7 @@ class StepMethods:
             after: The `cursor` of the previous page.
             limit: The maximum number of items per page, up to 1,000. A page also ends after about 2 MiB.
             from_last: Start at the step with the greatest key that has this prefix, if there is one.
+            inputs: Include each step's recorded `input`. A page then has at most 100 steps.
 
         Returns:
             The `steps`, the `cursor` from which to continue, and whether there are `more`.
@@ -71,7 +82,8 @@ class StepMethods:
             Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: A stored step is corrupt.
         """
-        return self._call("steps", task_id=task_id, after=after, limit=limit, from_last=from_last)
+        newer = {"inputs": True} if inputs else {}  # an older service rejects the field
+        return self._call("steps", task_id=task_id, after=after, limit=limit, from_last=from_last, **newer)
 
     def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
         """Upload one chunk of a large step output.
@@ -120,6 +132,8 @@ class StepMethods:
         cancel: Iterable[str] = (),
         groups: Iterable[str] = (),
         questions: Iterable[Mapping[str, Any]] | None = None,
+        mailboxes: Iterable[Mapping[str, Any]] = (),
+        await_budget: bool = False,
         reset_failures: bool = False,
         suspend: bool = False,
         wake_in: float | None = None,
@@ -138,6 +152,9 @@ class StepMethods:
             groups: The groups that the task waits for.
             questions: All questions that the task waits for, or None to leave them unchanged. Each is a dict
                 with a unique `key`, a `text`, and optionally a JSON `schema` and `expires_in` seconds.
+            mailboxes: The mailboxes that the task waits for. Each is a dict with a `name`, the number of the
+                last message received from it as `after`, and optionally a JSON `schema`.
+            await_budget: With `suspend`, wait only until a person has raised the task's spent budget.
             reset_failures: Set the task's failure count to 0.
             suspend: End the lease without counting a failure. The task becomes ready when one of `groups` has
                 no unfinished child, a question is answered, or `wake_in` has passed.
@@ -147,7 +164,8 @@ class StepMethods:
             traceparent: The W3C trace context for new children. Default: the current one, or else the task's.
 
         Returns:
-            The store's time, the state of each of `groups`, and the answers to the questions.
+            The store's time, the state of each of `groups`, the answers to the questions, and the next
+            message of each mailbox.
 
         Raises:
             NotFound: The task or a child's queue does not exist.
@@ -163,6 +181,8 @@ class StepMethods:
             cancel=list(cancel),
             groups=list(groups),
             questions=None if questions is None else [dict(question) for question in questions],
+            mailboxes=[dict(mailbox) for mailbox in mailboxes],
+            await_budget=await_budget,
             reset_failures=reset_failures,
             suspend=suspend,
             wake_in=wake_in,
@@ -191,3 +211,15 @@ class StepMethods:
             Forbidden: The API key cannot access a child's queue and does not hold the task's lease.
         """
         return self._call("group_results", task_id=task_id, groups=list(groups), after=after, limit=limit)
+
+
+def step_key(store: StepMethods, task_id: str, name: str) -> str:
+    """Return the key of a task's last step with this name or key. Raise `NotFound` if it has none."""
+    keys, cursor, more = [], 0, True
+    while more:
+        page = store.steps(task_id, after=cursor, limit=PAGE_MAX)
+        keys += [step.key for step in page.steps if step.kind != "internal" and name in (step.name, step.key)]
+        cursor, more = page.cursor, page.more
+    if not keys:
+        raise NotFound(f"task {task_id} has no step {name!r}: see `tessera steps {task_id}`")
+    return keys[-1]

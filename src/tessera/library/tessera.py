@@ -20,6 +20,7 @@ from tessera.core.loggers import logger
 from tessera.core.model_documents import encode_with_models
 from tessera.core.runtime import real_runtime
 from tessera.core.states import ENDED_STATES
+from tessera.library.applications import ApplicationMethods
 from tessera.library.blobs import BlobMethods
 from tessera.library.export import ExportMethods
 from tessera.library.handover import HandoverMethods
@@ -80,6 +81,7 @@ class Tessera(
     HandoverMethods,
     TranscriptMethods,
     StepMethods,
+    ApplicationMethods,
     StatisticsMethods,
     KeyMethods,
     RecordMethods,
@@ -274,6 +276,9 @@ class Tessera(
                 depends_on: The ids of up to 100 tasks that must end before this one starts.
                 delay_seconds: How long to wait before the task can be claimed, up to 30 days.
                 cancel_after_seconds: Cancel the task if it has not ended after this long. Default: never.
+                budget_usd: The dollars that a durable task and its children may spend before a person is
+                    asked.
+                budget_tokens: The same limit in tokens.
                 unique_key: A deduplication key. No task is created while another task in the queue holds the
                     same key.
                 unique_until: When the task gives up its `unique_key`: once "claimed", or once "ended"

@@ -42,6 +42,8 @@ class TaskFields(TypedDict, total=False):
     unique_seconds: float
     uses: Sequence[str]
     alone: Sequence[str]
+    budget_usd: float | None
+    budget_tokens: int | None
 
 
 class ScheduleSettings(TypedDict, total=False):

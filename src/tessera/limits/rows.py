@@ -99,6 +99,7 @@ class SharedLimitRow(Row, frozen=True):
     resource: str
     at_once: int | None
     per_minute: int | None
+    tokens_per_minute: int | None
 
 
 class TurnsRow(Row, frozen=True):
@@ -109,3 +110,42 @@ class TurnsRow(Row, frozen=True):
 
     resource: str
     waiting: str
+
+
+class BudgetRow(Row, frozen=True):
+    """A workflow's budget. `usd` and `tokens` are the original amounts, and None means unlimited."""
+
+    budget: str
+    usd: float | None
+    tokens: int | None
+    allowed_usd: float | None
+    allowed_tokens: int | None
+    spent_usd: float
+    spent_tokens: int
+    question_id: str | None
+
+    @property
+    def lacks_usd(self) -> bool:
+        """True if the dollars are spent. A sum of floats may fall just short of the exact total."""
+        return self.allowed_usd is not None and self.spent_usd >= self.allowed_usd * (1 - 1e-9)
+
+    @property
+    def lacks_tokens(self) -> bool:
+        """True if the tokens are spent."""
+        return self.allowed_tokens is not None and self.spent_tokens >= self.allowed_tokens
+
+    @property
+    def is_spent(self) -> bool:
+        """True if no step may start."""
+        return self.lacks_usd or self.lacks_tokens
+
+
+class PermitUsage(Row, frozen=True):
+    """The steps that use a resource: those that run, and those that started or ended in the last minute."""
+
+    is_held: int
+    running: int
+    started: int
+    first_started_at: int
+    ended: int
+    tokens: int

@@ -25,6 +25,7 @@ class Rule(Struct, frozen=True, array_like=True):
     resource: str
     at_once: int | None
     per_minute: int | None
+    tokens_per_minute: int | None = None  # only of a limit across all queues, and only for steps
 
     def rate_opens_at(self, starts: Starts) -> int:
         """Return the time at which the rate limit lets another task start, or 0 if one may start now."""

@@ -15,7 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.limits import shared_usage
 from tessera.limits.rows import SharedLimitRow
-from tessera.limits.rules import SharedRules
+from tessera.limits.rules import Rule, SharedRules
 from tessera.limits.shared_usage import SharedResources, SharedUsage
 from tessera.limits.task_groups import Known
 from tessera.queue.models import (
@@ -40,7 +40,7 @@ def define_shared_limit(
     apply as well. Repeating the request with the same values changes nothing.
     """
     _require_admin_of_all_queues(caller)
-    row = SharedLimitRow(request.resource, request.at_once, request.per_minute)
+    row = SharedLimitRow(request.resource, request.at_once, request.per_minute, request.tokens_per_minute)
     if row in tx.all("shared_limits_page"):
         return shown(row)
     queues = _affected_queues(tx)
@@ -67,7 +67,7 @@ def remove_shared_limit(
     runtime.reach("remove_shared_limit.read")
 
     tx.write("remove_shared_limit", resource=row.resource)
-    _changed(tx, caller, queues, SharedLimitRow(row.resource, None, None), shared=False)
+    _changed(tx, caller, queues, SharedLimitRow(row.resource, None, None, None), shared=False)
     runtime.reach("remove_shared_limit.written")
     return RemovedSharedLimit(row.resource)
 
@@ -82,7 +82,7 @@ def shared_limits(
     """
     if request.resource is not None:
         rule = SharedRules(tx).of(request.resource) if grants.sees_workspace(caller, None) else None
-        found = [] if rule is None else [SharedLimit(rule.resource, rule.at_once, rule.per_minute)]
+        found = [] if rule is None else [shown(rule)]
         return SharedLimits(limits=found, used=[], next=None)
     _require_admin_of_all_queues(caller)
     rows = tx.all("shared_in_use", after=request.after or "", now=tx.now, limit=request.limit + 1)
@@ -101,9 +101,9 @@ def matching_limits(tx: Transaction, queue: int) -> list[SharedLimit]:
     return [shown(row) for row in tx.all("shared_limits_of_queue", queue=queue, last=chr(sys.maxunicode))]
 
 
-def shown(row: SharedLimitRow) -> SharedLimit:
+def shown(row: SharedLimitRow | Rule) -> SharedLimit:
     """Convert a shared limit's row to its API model."""
-    return SharedLimit(row.resource, row.at_once, row.per_minute)
+    return SharedLimit(row.resource, row.at_once, row.per_minute, row.tokens_per_minute)
 
 
 def _used(name: str, usage: SharedUsage, now: int) -> InUse:

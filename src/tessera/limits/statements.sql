@@ -441,7 +441,7 @@ select (select expires_at from leases where queue = :queue order by expires_at d
 -- row: Text
 -- remembered until: define_shared_limit, remove_shared_limit
 -- Get the shared limits as a JSON array, in the format of `limits_of`.
-select json_group_array(json_array('', resource, at_once, per_minute)) as value from shared_limits;
+select json_group_array(json_array('', resource, at_once, per_minute, tokens_per_minute)) as value from shared_limits;
 
 -- name: shared_limits_page
 -- row: SharedLimitRow
@@ -458,8 +458,10 @@ order by resource;
 
 -- name: define_shared_limit
 -- Create or update a shared limit.
-insert into shared_limits (resource, at_once, per_minute) values (:resource, :at_once, :per_minute)
-on conflict (resource) do update set at_once = excluded.at_once, per_minute = excluded.per_minute;
+insert into shared_limits (resource, at_once, per_minute, tokens_per_minute)
+values (:resource, :at_once, :per_minute, :tokens_per_minute)
+on conflict (resource) do update
+set at_once = excluded.at_once, per_minute = excluded.per_minute, tokens_per_minute = excluded.tokens_per_minute;
 
 -- name: remove_shared_limit
 -- Delete a shared limit.
@@ -509,3 +511,74 @@ delete from shared_turns where resource = :resource;
 -- name: open_groups_everywhere
 -- Reopen the held groups of all queues after a shared limit has changed. `queue` is always 0 and `resource` is ''.
 update task_groups set held = null where queue > :queue and held > :resource and held > '';
+
+-- name: budget_named
+-- row: BudgetRow
+-- Get a budget.
+select * from budgets where budget = :budget;
+
+-- name: budget_to_change
+-- row: BudgetRow
+-- Get a budget in order to change it, or to wait for a change.
+select * from budgets where budget = :budget;
+
+-- name: insert_budget
+-- Create a budget of which nothing is spent.
+insert into budgets (budget, usd, tokens, allowed_usd, allowed_tokens, spent_usd, spent_tokens)
+values (:budget, :budget_usd, :budget_tokens, :budget_usd, :budget_tokens, 0, 0);
+
+-- name: join_budget
+-- Make a task count against a budget.
+update tasks set budget = :budget where task_id = :task_id;
+
+-- name: charge_budget
+-- Add to what a workflow has spent. The total of tokens stays below the largest integer of JSON.
+update budgets set spent_usd = spent_usd + :usd,
+  spent_tokens = case when spent_tokens + :tokens < 9007199254740991 then spent_tokens + :tokens else 9007199254740991 end
+where budget = :budget;
+
+-- name: save_budget
+-- Save what a workflow may spend, and its open question.
+update budgets set allowed_usd = :allowed_usd, allowed_tokens = :allowed_tokens, question_id = :question_id
+where budget = :budget;
+
+-- name: is_question_open
+-- row: Scalar
+-- Return a row if a question is unanswered and its task has not ended.
+select q.question as value from questions q cross join tasks t on t.serial = q.serial
+where q.question_id = :question_id and q.answered_at is null and t.state < 3;
+
+-- name: waiting_for_budget
+-- row: Scalar
+-- List the delayed tasks of a budget that are suspended with this value of `awaited`, or with an unknown one.
+select t.serial as value from tasks t cross join task_waits w on w.serial = t.serial
+where t.budget = :budget and t.state = 0 and t.due is not null and w.suspended_attempt = t.attempts
+  and coalesce(w.awaited, :awaited) = :awaited
+order by t.serial;
+
+-- name: permit_usage
+-- row: PermitUsage
+-- Count the permits of a resource. A permit is running until it is returned or its lease ends.
+select count(case when p.permit = :permit then 1 end) as is_held,
+  count(case when p.ended_at is null and exists (
+    select 1 from tasks t cross join leases h on h.serial = t.serial
+    where t.serial = p.serial and t.attempts = p.attempt and h.expires_at > :now) then 1 end) as running,
+  count(case when p.started_at > :since then 1 end) as started,
+  coalesce(min(case when p.started_at > :since then p.started_at end), 0) as first_started_at,
+  count(case when p.ended_at > :since then 1 end) as ended,
+  cast(coalesce(sum(case when p.ended_at > :since then p.tokens end), 0) as bigint) as tokens
+from permits p where p.resource = :resource;
+
+-- name: insert_permit
+-- Give a step a permit for a resource.
+insert into permits (resource, permit, serial, attempt, started_at) values (:resource, :permit, :serial, :attempt, :now);
+
+-- name: end_permit
+-- Return a step's permits, and record its tokens.
+update permits set ended_at = :now, tokens = :tokens where permit = :permit and serial = :serial and ended_at is null;
+
+-- name: forget_permits
+-- Delete the permits of a resource that are not running and have not been for a minute.
+delete from permits where resource = :resource and coalesce(ended_at, started_at) <= :since
+  and (ended_at is not null or not exists (
+    select 1 from tasks t where t.serial = permits.serial and t.attempts = permits.attempt and t.state = 1));

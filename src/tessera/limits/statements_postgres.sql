@@ -415,7 +415,8 @@ select s.* from json_array_elements_text(cast(:resources as json)) j (value) joi
 -- row: Text
 -- remembered until: define_shared_limit, remove_shared_limit
 -- Get the shared limits as a JSON array, in the format of `limits_of`.
-select coalesce(json_agg(json_build_array('', resource, at_once, per_minute)), '[]')::text as value from shared_limits;
+select coalesce(json_agg(json_build_array('', resource, at_once, per_minute, tokens_per_minute)), '[]')::text as value
+from shared_limits;
 
 -- name: shared_states
 -- row: LimitStateRow

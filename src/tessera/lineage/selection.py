@@ -272,6 +272,7 @@ class Selection:
             traceparent=brief.traceparent,
             title=titles.of_task(self._titles.get(source.serial), brief.text),
             uses=source.uses,
+            budget=source.budget,
         )
         if source.state != CANCELLED:
             return new

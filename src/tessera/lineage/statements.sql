@@ -81,9 +81,9 @@ from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join
 -- name: inherit_steps
 -- Copy steps to new tasks. `rows` is a JSON array of [new task's id, source's serial].
 insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
-                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output)
+                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
 select t.serial, s.number, s.size, s.attempt, 1, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
-  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output
+  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output, s.input
 from json_each(:rows) j cross join tasks t on t.task_id = j.value ->> 0
   cross join steps s on s.serial = cast(j.value ->> 1 as bigint);
 
@@ -167,3 +167,8 @@ on conflict (serial, origin) do update set child = excluded.child, is_pending = 
 -- row: Scalar
 -- List the tasks in `serials` (a JSON array) that have recorded a step with this key.
 select s.serial as value from json_each(:serials) j cross join steps s on s.serial = j.value and s.key = :key;
+
+-- name: inherit_messages
+-- Move the messages of their predecessors to the successors in `task_ids` (a JSON array).
+update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial)
+where serial in (select t.requeued_from from json_each(:task_ids) j cross join tasks t on t.task_id = j.value);

@@ -61,9 +61,9 @@ from json_array_elements_text(cast(:task_ids as json)) j (value)
 -- name: inherit_steps
 -- Copy steps to new tasks. `rows` is a JSON array of [new task's id, source's serial].
 insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
-                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output)
+                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
 select t.serial, s.number, s.size, s.attempt, 1, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
-  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output
+  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output, s.input
 from json_array_elements(cast(:rows as json)) j (value)
   join tasks t on t.task_id = j.value ->> 0
   join steps s on s.serial = cast(j.value ->> 1 as bigint);

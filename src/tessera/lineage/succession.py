@@ -96,6 +96,9 @@ class Succession:
             for item in selected
         }
         tasks.add_all(tx, self._new, "requeued", key_id, data)
+        tx.save_any(
+            "inherit_messages", [SimpleNamespace(task_ids=json_text([new.task_id for new in self._new]))]
+        )
         if self._with_checkpoint:
             tx.write("inherit_checkpoints", task_ids=json_text(self._with_checkpoint))
         if self._inputs:

@@ -249,6 +249,9 @@ def _planned(
         traceparent=spec.traceparent and well_formed(spec.traceparent),
         cancel_at=_cancel_at(tx, spec) if spec.cancel_after_seconds else None,
         uses=resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None,
+        budget=runtime.new_id("b_") if spec.budget_usd or spec.budget_tokens else None,
+        budget_usd=spec.budget_usd,
+        budget_tokens=spec.budget_tokens,
     )
     if spec.unique_key is None:
         return task

@@ -100,6 +100,7 @@ def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
         dependencies=contents.dependencies,
         inputs=contents.inputs,
         handover=contents.handover,
+        has_budget=task.budget is not None or UNSET,
     )
 
 

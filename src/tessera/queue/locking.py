@@ -13,7 +13,7 @@ _SUBMITS = ("submit", "submit_batch", "submit_and_claim")
 _HEARTBEATS = ("heartbeat", "heartbeat_batch", "reclaim")
 # Claims and lease holders get separate threads, so that a burst of claims cannot make a lease expire.
 _POOLS = dict.fromkeys(_CLAIMS, "claiming") | dict.fromkeys((*_HEARTBEATS, *_SUBMITS), "holding")
-_LISTS = ("submits", "heartbeats", "tasks")  # the request fields whose entries name tasks
+_LISTS = ("submits", "heartbeats", "tasks", "appends")  # the request fields whose entries name tasks
 _CANDIDATES = frozenset({"next_ready", "next_ready_in_lanes", "next_grouped", "first_in_groups"})
 _SKIP_CHECKS = frozenset({"passed_over", "passed_over_in_lanes", "groups_passed_over"})
 
@@ -56,5 +56,7 @@ D1 = Hints(
         Descendant: ("serial", "state", "fencing_token", "dependents"),
     },
     # `save_task` checks candidates when it writes them. The other results only had to be true when read.
-    may_change=_CANDIDATES | _SKIP_CHECKS | {"earliest_due", "slot_clock", "next_groups", "held_in_lanes"},
+    may_change=_CANDIDATES
+    | _SKIP_CHECKS
+    | {"earliest_due", "slot_clock", "next_groups", "held_in_lanes", "budget_named"},
 )

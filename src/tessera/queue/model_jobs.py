@@ -20,9 +20,11 @@ from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, JOB_ENDED, LEASED
 from tessera.core.timestamps import rfc3339
+from tessera.limits import budgets
 from tessera.queue import cancelled_jobs, endings, failures, leases, overdue, removed_tasks, tasks
 from tessera.queue.models import Job, Jobs, KnownJob, ListJobs, RegisterJob, UpdateJob
 from tessera.queue.rows import JobRow, TaskRow
+from tessera.queue.token_counts import tokens_in
 from tessera.storage.port import Overdue, Transaction
 
 CANCELLED = "model job cancelled"
@@ -101,6 +103,8 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
         cost_usd=job.cost_usd if request.cost_usd is None else request.cost_usd,
     )
     tx.write("update_job", job_id=job.job_id, read_status=job.status, now=tx.now, **after)
+    added_usd = 0 if request.cost_usd is None else request.cost_usd - (job.cost_usd or 0)
+    budgets.charge(tx, task, added_usd, 0 if usage is None else tokens_in(usage) - tokens_in(job.usage))
     _note(tx, caller, "job_updated", job, task, _public(status))
     if failure is not None:
         failures.write(tx, failure, caller.key_id)

@@ -12,6 +12,8 @@ from tessera.core.models import (
     After,
     AfterId,
     Answer,
+    BudgetTokens,
+    BudgetUsd,
     Delay,
     Dependencies,
     Document,
@@ -38,10 +40,11 @@ from tessera.core.models import (
 # Fields added to each operation after its MCP tool was released. Released tools omit them, because clients
 # validate responses against the schema they already have. The short-form tools include them.
 NEWER: Final[dict[str, frozenset[str]]] = {
-    "claim": frozenset({"handover", "lease.handover"}),
-    "heartbeat": frozenset({"progress", "fraction", "checkpoint", "renew", "handover"}),
+    "claim": frozenset({"handover", "lease.handover", "has_budget", "lease.has_budget"}),
+    "heartbeat": frozenset({"progress", "fraction", "checkpoint", "renew", "handover", "has_budget"}),
     "enqueue": frozenset(
         {"title", "cancel_after_seconds", "unique_key", "unique_until", "unique_seconds", "uses", "alone"}
+        | {"budget_usd", "budget_tokens"}
     ),
     "queues": frozenset({"queues.max_crashes"}),
     "submit": frozenset({"retry"}),
@@ -160,6 +163,8 @@ class DefineSharedLimit(Model, frozen=True):
     resource: ResourceOrAll
     at_once: Annotated[int, Meta(ge=1, le=limits.CONCURRENCY_MAX)] | None = None
     per_minute: Annotated[int, Meta(ge=1, le=limits.PER_MINUTE_MAX)] | None = None
+    tokens_per_minute: BudgetTokens | None = None
+    """The tokens that durable steps may use in any minute."""
 
 
 class SharedLimitRef(Model, frozen=True):
@@ -174,6 +179,8 @@ class SharedLimit(Answer, frozen=True):
     resource: str
     at_once: int | None
     per_minute: int | None
+    tokens_per_minute: int | None = None
+    """The tokens that durable steps may use in any minute."""
 
 
 class RemovedSharedLimit(Answer, frozen=True):
@@ -308,6 +315,10 @@ class TaskSpec(Model, frozen=True):
     """Seconds for which the task keeps its unique key after it succeeds."""
     uses: Resources = []  # resources that limits can apply to, such as an account or a repository
     alone: Resources = []  # resources to lock exclusively, such as a port or a directory tree
+    budget_usd: BudgetUsd | None = None
+    """The dollars that the task, its children and their retries may spend before a person is asked."""
+    budget_tokens: BudgetTokens | None = None
+    """The tokens that the task, its children and their retries may use before a person is asked."""
 
 
 class TaskBatch(Model, frozen=True):
@@ -623,6 +634,8 @@ class Lease(Answer, frozen=True):
     inputs: list[Input] = []
     handover: Handover | UnsetType = UNSET
     """Context for the worker, such as notes and answered questions."""
+    has_budget: bool | UnsetType = UNSET
+    """True if the task counts against a budget. Call `start_step` before spending."""
 
 
 class Leases(Answer, frozen=True):

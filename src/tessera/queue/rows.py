@@ -93,6 +93,7 @@ class TaskRow(Row, frozen=True):
     cancel_at: int | None
     uses: str | None  # in the format of `limits/resources.py`
     lapse: str | None  # in the format of `lapses.py`
+    budget: str | None  # see `limits/budgets.py`
     kind: str
     effect: int
     worker: str | None

@@ -183,6 +183,7 @@ def _child(
         title=titles.of_task(child.title, brief),
         traceparent=trace,
         uses=_uses(parent, child),
+        budget=parent.budget,
     )
 
 

@@ -436,10 +436,10 @@ select serial, sha256 from briefs where serial in (select value from json_each(:
 -- Insert a task. Its fencing tokens start above the store's epoch, and so above every token from before a restore.
 insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
-                   fencing_token)
+                   budget, fencing_token)
 values (:task_id, :queue, (select lane from lanes where queue = :queue and kind = :kind and effect = :effect),
         :state, :priority, :now, :now, :due, :not_before, :parent, :depth, :dependencies, :pending_deps,
-        :wait_reason, :requeued_from, :requirement, :cancel_at, :uses,
+        :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget,
         coalesce((select value from meta where name = 'epoch'), 0));
 
 -- name: insert_brief

@@ -27,16 +27,16 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 with changed as (
   insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                      dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
-                     fencing_token)
+                     budget, fencing_token)
   select v.task_id, v.queue, l.lane, v.state, v.priority, v.now, v.now, v.due, v.not_before, v.parent, v.depth,
-    v.dependencies, v.pending_deps, v.wait_reason, v.requeued_from, v.requirement, v.cancel_at, v.uses,
+    v.dependencies, v.pending_deps, v.wait_reason, v.requeued_from, v.requirement, v.cancel_at, v.uses, v.budget,
     coalesce((select value from meta where name = 'epoch'), 0)
   from unnest(:task_id::text[], :queue::bigint[], :kind::text[], :effect::smallint[], :state::smallint[],
     :priority::integer[], :now::bigint[], :due::bigint[], :not_before::bigint[], :parent::bigint[], :depth::bigint[],
     :dependencies::bigint[], :pending_deps::bigint[], :wait_reason::smallint[], :requeued_from::bigint[],
-    :requirement::bigint[], :cancel_at::bigint[], :uses::text[])
+    :requirement::bigint[], :cancel_at::bigint[], :uses::text[], :budget::text[])
     with ordinality v (task_id, queue, kind, effect, state, priority, now, due, not_before, parent, depth,
-    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses, place)
+    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses, budget, place)
     join lanes l on l.queue = v.queue and l.kind = v.kind collate "C" and l.effect = v.effect
   order by v.place
   returning 1)

@@ -303,6 +303,8 @@ def add_all(
     if unique:
         tx.save_all("hold_unique_key", sorted(unique, key=lambda task: (task.queue, task.unique_key)))
         tx.save_all("remember_key", unique)
+    if budgeted := [task for task in new if task.budget_usd or task.budget_tokens]:
+        tx.save_all("insert_budget", budgeted)
     if using:
         task_groups.added(tx, using)
         task_groups.ready(tx, [task for task in using if task.state == READY and task.due is None])

@@ -40,6 +40,9 @@ class NewTask(Struct, frozen=True):
     unique_key: str | None = None
     unique_after: int | None = None  # how long the task keeps its unique key; see `unique_tasks.after_end`
     unique_before: int = 0  # serial of the key's previous holder, or 0
+    budget: str | None = None  # the id of the budget that the task counts against
+    budget_usd: float | None = None  # this amount and the next are set if that budget is new
+    budget_tokens: int | None = None
 
     @property
     def created_at(self) -> int:

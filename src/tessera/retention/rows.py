@@ -100,6 +100,8 @@ class TaskRowCounts(Row, frozen=True):
     step_blobs: int
     task_waits: int
     group_members: int
+    task_messages: int
+    budgets: int
     dependents: int
     dependencies: int
 

@@ -120,6 +120,8 @@ select (select count(*) from json_each(:serials) j cross join briefs b on b.seri
   (select count(*) from json_each(:serials) j cross join task_waits b on b.serial = j.value) as task_waits,
   (select count(*) from group_members b where b.serial in (select value from json_each(:serials))
    or b.child in (select value from json_each(:serials))) as group_members,
+  (select count(*) from json_each(:serials) j cross join task_messages b on b.serial = j.value) as task_messages,
+  (select count(b.budget) from json_each(:serials) j cross join tasks b on b.serial = j.value) as budgets,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependency = j.value) as dependents,
   (select count(*) from json_each(:serials) j cross join task_deps b on b.dependent = j.value
    where b.dependency not in (select value from json_each(:serials))) as dependencies;
@@ -451,3 +453,13 @@ delete from task_waits where serial in (select value from json_each(:serials));
 -- Delete the group memberships in which the given tasks (a JSON array of serials) are parents or children.
 delete from group_members where serial in (select value from json_each(:serials))
   or child in (select value from json_each(:serials));
+
+-- name: remove_task_messages
+-- Delete the messages of the given tasks (a JSON array of serials).
+delete from task_messages where serial in (select value from json_each(:serials));
+
+-- name: remove_budgets
+-- Delete the budgets that only the given tasks (a JSON array of serials) count against.
+delete from budgets where budget in (select t.budget from json_each(:serials) j cross join tasks t on t.serial = j.value)
+  and not exists (
+    select 1 from tasks o where o.budget = budgets.budget and o.serial not in (select value from json_each(:serials)));

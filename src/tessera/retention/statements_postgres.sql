@@ -104,6 +104,10 @@ select (select count(*) from json_array_elements_text(cast(:serials as json)) j 
   join task_waits b on b.serial = j.value) as task_waits,
   (select count(*) from group_members b where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
    or b.child = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as group_members,
+  (select count(*) from task_messages b
+   where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as task_messages,
+  (select count(b.budget) from tasks b
+   where b.serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))) as budgets,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
     on b.dependency = j.value::bigint) as dependents,
   (select count(*) from json_array_elements_text(cast(:serials as json)) j (value) join task_deps b
@@ -316,3 +320,14 @@ delete from task_waits where serial = any (array(select json_array_elements_text
 -- Delete the group memberships in which the given tasks (a JSON array of serials) are parents or children.
 delete from group_members where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))
   or child = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
+-- name: remove_task_messages
+-- Delete the messages of the given tasks (a JSON array of serials).
+delete from task_messages where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint));
+
+-- name: remove_budgets
+-- Delete the budgets that only the given tasks (a JSON array of serials) count against.
+delete from budgets where budget = any (array(
+    select budget from tasks where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))))
+  and not exists (select 1 from tasks o where o.budget = budgets.budget
+    and o.serial <> all (array(select json_array_elements_text(cast(:serials as json))::bigint)));

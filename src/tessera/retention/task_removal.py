@@ -32,6 +32,7 @@ _TASK_TABLES: Final = {
     "missing_inputs": "remove_missing_inputs", "transcripts": "remove_transcripts",
     "steps": "remove_steps", "step_blobs": "remove_step_blobs",
     "task_waits": "remove_task_waits", "group_members": "remove_group_members",
+    "task_messages": "remove_task_messages",
     "results": "remove_results", "dependents": "remove_dependents", "dependencies": "remove_dependencies",
 }  # fmt: skip
 
@@ -91,6 +92,8 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
         for table, statement in _TASK_TABLES.items():
             if getattr(row_counts, table):
                 tx.write(statement, serials=serials)
+        if row_counts.budgets:
+            tx.save_any("remove_budgets", [SimpleNamespace(serials=serials)])
         if uploads:  # the cleanup of expired uploads deletes their chunks
             tx.save_all(
                 "begin_upload",

@@ -1,4 +1,4 @@
-"""Stream the event log to clients as server-sent events."""
+"""Stream the event log and the output of tasks to clients as server-sent events."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from typing import Any
 from tessera.access.grants import Caller
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import STREAMS_MAX
-from tessera.queue.models import ListEvents
-from tessera.service.event_stream import Stream, apply_last_event_id
+from tessera.service.event_stream import Followed, Stream, apply_last_event_id
 from tessera.service.notifier import LOG, Notifier
 from tessera.service.request import Request
 from tessera.service.request_parsing import ClientDisconnected
@@ -35,7 +34,7 @@ class EventStreams:
         self._stopping = True
 
     async def follow(
-        self, request: Request, target: Target, caller: Caller, params: ListEvents, headers: Pairs
+        self, request: Request, target: Target, caller: Caller, params: Followed, headers: Pairs
     ) -> None:
         """Stream events until the client disconnects or the service stops.
 
@@ -44,7 +43,7 @@ class EventStreams:
         if self.count >= STREAMS_MAX or self._stopping:
             raise Unavailable("cannot open another event stream now; try again later", definite=True)
 
-        async def read_page(page: ListEvents) -> Any:
+        async def read_page(page: Followed) -> Any:
             return await self._engine.read(target.run, caller, page)
 
         params = apply_last_event_id(params, request.headers)

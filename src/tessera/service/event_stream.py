@@ -1,4 +1,4 @@
-"""The event log as server-sent events. Each event is sent once, and only after it is durable."""
+"""The event log and tasks' streams as server-sent events. Each is sent once, and only after it is durable."""
 
 from __future__ import annotations
 
@@ -22,19 +22,25 @@ from tessera.queue.models import Event, Events, ListEvents
 from tessera.service.notifier import until_changed
 from tessera.service.request_parsing import Headers
 from tessera.service.responses import NO_STORE, NOSNIFF, Pairs, Send
+from tessera.transcripts.models import ReadStream, StreamPage
 
 STREAM: Final = (b"content-type", b"text/event-stream")
 _SEQ: Final = re.compile(rb"[0-9]{1,16}")
 _KEEPALIVE: Final = b": still here\n\n"
 
-ReadPage = Callable[[ListEvents], Awaitable[Events]]
+_IDLE_POLL_SECONDS: Final = 0.25  # of a task's stream, whose chunks cause no notification
+
+Followed = ListEvents | ReadStream
+ReadPage = Callable[[Followed], Awaitable[Events | StreamPage]]
 
 
-def apply_last_event_id(params: ListEvents, headers: Headers) -> ListEvents:
+def apply_last_event_id(params: Followed, headers: Headers) -> Followed:
     """Apply the `Last-Event-ID` header, which overrides the `after` parameter."""
     last = headers.get(b"last-event-id")
     if last is None:
         return params
+    if isinstance(params, ReadStream):
+        return structs.replace(params, after=last[:200].decode("ascii", errors="replace"))
     if not _SEQ.fullmatch(last) or int(last) > INTEGER_MAX:
         raise InvalidRequest("the Last-Event-ID header is not an event sequence number")
     return structs.replace(params, after=int(last))
@@ -44,14 +50,17 @@ class Stream:
     """One client's stream of server-sent events."""
 
     def __init__(
-        self, send: Send, read_page: ReadPage, params: ListEvents, stopping: Callable[[], bool]
+        self, send: Send, read_page: ReadPage, params: Followed, stopping: Callable[[], bool]
     ) -> None:
         self._send = send
         self._read_page = read_page
-        self._params = structs.replace(params, limit=STREAM_PAGE)
+        self._params = (
+            structs.replace(params, limit=STREAM_PAGE) if isinstance(params, ListEvents) else params
+        )
+        self._has_ended = False
         self._stopping = stopping
 
-    async def start(self, extra_headers: Pairs, first: Events) -> None:
+    async def start(self, extra_headers: Pairs, first: Events | StreamPage) -> None:
         """Send the response headers and `first`, the first page of events.
 
         The caller reads that page beforehand, so that an invalid API key can still be reported with an HTTP
@@ -63,20 +72,24 @@ class Stream:
         await self._send_page(first)
 
     async def follow(self, changed: asyncio.Event) -> None:
-        """Send new events until the service stops or this task is cancelled.
+        """Send new events until the service stops, the followed task ends, or this task is cancelled.
 
         Every read checks the API key again, so revoking the key ends the stream with an error.
         """
         idle_seconds = 0.0
-        while not self._stopping():
+        while not (self._stopping() or self._has_ended):
             before = self._params.after
             await self._send_page(await self._read_page(self._params))
             if self._params.after != before:
                 idle_seconds = 0.0
                 await asyncio.sleep(STREAM_POLL_SECONDS)
                 continue
-            await until_changed(changed, STREAM_KEEPALIVE_SECONDS)
-            idle_seconds += 1.0
+            if isinstance(self._params, ReadStream):
+                await asyncio.sleep(pause := min(STREAM_POLL_SECONDS + idle_seconds / 20, _IDLE_POLL_SECONDS))
+                idle_seconds += pause
+            else:
+                await until_changed(changed, STREAM_KEEPALIVE_SECONDS)
+                idle_seconds += 1.0
             if idle_seconds >= STREAM_KEEPALIVE_SECONDS:
                 idle_seconds = 0.0
                 await self._write(_KEEPALIVE)
@@ -85,8 +98,13 @@ class Stream:
         """End the response cleanly. The client can reconnect with the last event id it received."""
         await self._send({"type": "http.response.body", "body": b""})
 
-    async def _send_page(self, page: Events) -> None:
-        if page.events:
+    async def _send_page(self, page: Events | StreamPage) -> None:
+        if isinstance(page, StreamPage):
+            end = b'event: end\ndata: {"state":"%s"}\n\n' % page.ended.encode() if page.ended else b""
+            if page.events or end:
+                await self._write(b"".join(event.server_sent() for event in page.events) + end)
+            self._params, self._has_ended = structs.replace(self._params, after=page.cursor), bool(end)
+        elif page.events:
             await self._write(b"".join(_encode_event(event) for event in page.events))
             self._params = structs.replace(self._params, after=page.events[-1].seq)
 

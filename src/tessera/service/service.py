@@ -24,7 +24,7 @@ from tessera.core.settings import Settings
 from tessera.lite.local_log import LOCAL
 from tessera.lite.ordered_log import OrderedLog
 from tessera.queue import waitable
-from tessera.queue.models import Claim, ListEvents, SubmitAndClaim
+from tessera.queue.models import Claim, SubmitAndClaim
 from tessera.queue.task_traces import of_tasks
 from tessera.service import responses, tracing
 from tessera.service.blob_routes import BlobRoutes
@@ -33,6 +33,7 @@ from tessera.service.builtin_routes import METRICS, OPEN_PATHS
 from tessera.service.cors import Cors
 from tessera.service.edge_secret import Edge
 from tessera.service.event_followers import EventStreams
+from tessera.service.event_stream import Followed
 from tessera.service.fast_path import FastPath
 from tessera.service.key_cache import ANONYMOUS, KeyCache, bearer_token
 from tessera.service.mcp import ALLOW, PATHS, Mcp
@@ -238,7 +239,7 @@ class Service:
         return body
 
     async def _run(self, request: Request, target: Target, caller: Caller, params: Model) -> Response | None:
-        if isinstance(params, ListEvents) and params.follow and request.method == "GET":
+        if isinstance(params, Followed) and params.follow and request.method == "GET":
             await self._followers.follow(request, target, caller, params, self._tracker.headers(request))
             return None
         headers = request.headers

@@ -17,10 +17,11 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.timestamps import instant_us
+from tessera.queue.token_counts import tokens_in
 from tessera.statistics import histograms
 from tessera.statistics.rows import CountedEvent, UncountedChange, UncountedJob
 from tessera.statistics.tally import Source, Tally
-from tessera.triage.costs import UNKNOWN, tokens_in
+from tessera.triage.costs import UNKNOWN
 
 _MINUTE_US: Final = 60_000_000
 _HOUR_US: Final = 60 * _MINUTE_US

@@ -1,10 +1,10 @@
-"""Tell the PostgreSQL and D1 storage engines which thread pool runs `record_steps`.
+"""Tell the PostgreSQL and D1 storage engines which thread pool runs the operations of a step.
 
-It uses the pool that is reserved for workers that already hold a lease.
+They use the pool that is reserved for workers that already hold a lease.
 """
 
 from __future__ import annotations
 
 from tessera.storage.hints import Hints
 
-POSTGRES = D1 = Hints(pools={"record_steps": "holding"})
+POSTGRES = D1 = Hints(pools=dict.fromkeys(("record_steps", "start_step", "append_streams"), "holding"))

@@ -7,7 +7,20 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from tessera.core import limits, names
-from tessera.core.models import NULL, After, Answer, Document, KnownId, Limit, Model, Token
+from tessera.core.models import (
+    NULL,
+    After,
+    Answer,
+    BudgetTokens,
+    BudgetUsd,
+    Document,
+    KnownId,
+    Limit,
+    Model,
+    Resources,
+    TaskId,
+    Token,
+)
 from tessera.files.models import Sha256
 from tessera.queue.models import ChildResult
 from tessera.waits.models import WaitName
@@ -18,6 +31,7 @@ StepName = Annotated[str, Meta(min_length=1, max_length=limits.STEP_NAME_CHARS_M
 StepBlobs = Annotated[list[Sha256], Meta(max_length=limits.BLOBS_PER_STEP_MAX)]
 StepError = Annotated[str, Meta(max_length=limits.ERROR_BYTES_MAX)]
 StepModel = Annotated[str, Meta(min_length=1, max_length=limits.MODEL_CHARS_MAX)]
+StepInputText = Annotated[str, Meta(max_length=limits.STEP_INPUT_CHARS_MAX)]
 Amount = Annotated[float, Meta(ge=0, le=limits.INTEGER_MAX)]
 TokenCount = Annotated[int, Meta(ge=0, le=limits.INTEGER_MAX)]
 
@@ -45,6 +59,10 @@ class NewStep(Model, frozen=True):
     input_tokens: TokenCount | None = None
     output_tokens: TokenCount | None = None
     cost_usd: Amount | None = None
+    input: StepInputText | None = None
+    """The step's arguments, as text for people. Remove secrets first."""
+    permit: StepKey | None = None
+    """The name that `start_step` was given, which ends the step's use of its resources."""
 
 
 class RecordSteps(Model, frozen=True):
@@ -73,6 +91,8 @@ class ReadSteps(Model, frozen=True):
     limit: Limit = limits.PAGE_DEFAULT
     from_last: StepKey | None = None
     """Start at the step with the greatest key that has this prefix, if there is one."""
+    inputs: bool = False
+    """Include the recorded inputs. A page then has at most 100 steps."""
 
 
 class Step(Answer, frozen=True):
@@ -103,6 +123,8 @@ class Step(Answer, frozen=True):
     recorded_at: str
     inherited: bool = False
     """True if a requeue copied the step from an earlier task."""
+    input: str | None = None
+    """The step's arguments as text, if they were recorded and requested."""
 
 
 class Steps(Answer, frozen=True):
@@ -155,3 +177,39 @@ class GroupResults(Answer, frozen=True):
     """The value of `after` for the next page."""
     more: bool
     """True if another page follows."""
+
+
+class StartStep(Model, frozen=True):
+    """A request by the lease holder to start a step."""
+
+    task_id: KnownId
+    fencing_token: Token
+    uses: Resources = []
+    """The resources, such as `provider:openai`, whose shared limits count the step."""
+    permit: StepKey | None = None
+    """A unique name for this try of the step, if it has `uses`. Give it to `record_steps` at the end."""
+    budget_usd: BudgetUsd | None = None
+    """Give the task a budget in dollars, unless it has a budget."""
+    budget_tokens: BudgetTokens | None = None
+    """Give the task a budget in tokens, unless it has a budget."""
+
+
+class StepAdmission(Answer, frozen=True):
+    """Whether a step may start."""
+
+    may_start: bool
+    """True if the step may start now."""
+    is_over_budget: bool
+    """True if the workflow's budget is spent."""
+    wait_seconds: float | None
+    """The time until a limit lets the step start, if that is known."""
+
+
+class Rerun(Model, frozen=True):
+    """A request to run a task again as a new task."""
+
+    task_id: KnownId
+    from_step: StepKey | None = None
+    """The key of the first step to run again. Default: reuse no results."""
+    new_task_id: TaskId | None = None
+    """An id for the new task, which makes the request safe to repeat."""

@@ -13,8 +13,10 @@ from tessera.core import limits, text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
+from tessera.limits import budgets
 from tessera.queue import leases, tasks, transitions
 from tessera.queue.rows import JobRow, TaskRow
+from tessera.queue.token_counts import tokens_in
 from tessera.steps import access, blobs, stored_steps
 from tessera.steps.models import NewStep, ReadSteps, RecordSteps, Steps, StepsRecorded
 from tessera.steps.rows import StepBlobRow
@@ -61,6 +63,11 @@ def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
         tx.ready(task.queue)  # its worker may now take another crashed task
     if jobs:
         tx.save_all("insert_job", jobs)
+        budgets.charge(
+            tx, task, sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
+        )
+    if ended := [row for row in rows if row.permit]:
+        tx.save_any("end_permit", [_ended(row, tx.now) for row in ended])
     for blob in used.values():
         blobs.keep(tx, blob)
     runtime.reach("record_steps.written")
@@ -79,11 +86,19 @@ def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps)
         greatest = prefix.ljust(limits.STEP_NAME_CHARS_MAX, chr(sys.maxunicode))
         if start := tx.one("last_step_with_prefix", serial=serial, first=prefix, last=greatest):
             after = max(after, start.number - 1)
-    sizes = tx.all("step_sizes", serial=serial, after=after, limit=request.limit + 1)
-    count = text_sizes.fitting((row.size for row in sizes[: request.limit]), limits.STEP_PAGE_BYTES_MAX)
+    limit = min(request.limit, limits.PAGE_DEFAULT) if request.inputs else request.limit
+    sizes = tx.all("step_sizes", serial=serial, after=after, limit=limit + 1)
+    count = text_sizes.fitting((row.size for row in sizes[:limit]), limits.STEP_PAGE_BYTES_MAX)
     last = sizes[count - 1].number if count else after
     rows = tx.all("steps_between", serial=serial, after=after, last=last) if count else []
-    return Steps([stored_steps.shown(row) for row in rows], last, more=count < len(sizes))
+    found = tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
+    inputs = {row.number: row.input for row in found}
+    return Steps([stored_steps.shown(row, inputs.get(row.number)) for row in rows], last, count < len(sizes))
+
+
+def _ended(row: SimpleNamespace, now: int) -> SimpleNamespace:
+    tokens = min((row.input_tokens or 0) + (row.output_tokens or 0), 2**31)  # their sum must not overflow
+    return SimpleNamespace(permit=row.permit, serial=row.serial, now=now, tokens=tokens)
 
 
 def _job(runtime: Runtime, task: TaskRow, step: NewStep, now: int) -> JobRow:

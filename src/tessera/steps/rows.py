@@ -57,3 +57,10 @@ class GroupedChild(Row, frozen=True):
     original_id: str
     child: int
     step_size: int | None
+
+
+class StepInput(Row, frozen=True):
+    """The recorded input of a step."""
+
+    number: int
+    input: str

@@ -6,10 +6,10 @@ select s.key as value from json_each(:keys) j cross join steps s on s.serial = :
 -- name: insert_step
 -- Insert a step after the task's last one.
 insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
-                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output)
+                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
 values (:serial, 1 + coalesce((select max(number) from steps where serial = :serial), 0), :size, :attempt, 0,
         :recorded_at, :key, :name, :kind, :duration_seconds, :model, :input_tokens, :output_tokens, :cost_usd, :sha256,
-        :error, :blobs, :detail, :output);
+        :error, :blobs, :detail, :output, :input);
 
 -- name: step_sizes
 -- row: StepSize
@@ -60,3 +60,34 @@ select s.number, s.attempt, s.is_inherited, s.recorded_at, s.key, s.name, s.kind
   cast(s.detail as blob) as detail, cast(s.output as blob) as output, s.serial
 from json_each(:serials) j cross join steps s on s.serial = j.value
   and s.number = (select max(number) from steps where serial = j.value);
+
+-- name: step_inputs_between
+-- row: StepInput
+-- List the recorded inputs of a task's steps after one number and up to another.
+select number, input from steps where serial = :serial and number > :after and number <= :last and input is not null;
+
+-- name: copy_steps
+-- Copy the steps before a number to a new task.
+insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
+                   input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
+select t.serial, s.number, s.size, s.attempt, 1, s.recorded_at, s.key, s.name, s.kind, s.duration_seconds, s.model,
+  s.input_tokens, s.output_tokens, s.cost_usd, s.sha256, s.error, s.blobs, s.detail, s.output, s.input
+from tasks t cross join steps s on s.serial = :serial and s.number < :before where t.task_id = :task_id;
+
+-- name: copy_step_blobs
+-- Let a new task share the blobs of another task's steps.
+insert into step_blobs (serial, sha256, size, upload, is_used)
+select t.serial, b.sha256, b.size, b.upload, 1
+from tasks t cross join step_blobs b on b.serial = :serial and b.is_used = 1 where t.task_id = :task_id;
+
+-- name: copy_messages
+-- Copy a task's messages to a new task.
+insert into task_messages (serial, number, mailbox, key, sent_at, is_received, value)
+select t.serial, m.number, m.mailbox, m.key, m.sent_at, m.is_received, m.value
+from tasks t cross join task_messages m on m.serial = :serial where t.task_id = :task_id;
+
+-- name: insert_rerun_step
+-- Append the entry that ends a copied history.
+insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, sha256, blobs, detail, output)
+values ((select serial from tasks where task_id = :task_id), :number, :size, 1, 1, :now, :key, :name, :kind, :sha256,
+        :blobs, :detail, :output);

@@ -44,7 +44,7 @@ def is_intact(row: StepRow) -> bool:
     return step_hash(row.key, row.blobs, row.detail, row.output) == row.sha256
 
 
-def shown(row: StepRow) -> Step:
+def shown(row: StepRow, input: str | None = None) -> Step:
     """Convert a row to the API model. Raises `Unavailable` if the row is damaged."""
     if not is_intact(row):
         raise Unavailable(
@@ -68,6 +68,7 @@ def shown(row: StepRow) -> Step:
         attempt=row.attempt,
         recorded_at=rfc3339(row.recorded_at),
         inherited=bool(row.is_inherited),
+        input=input,
     )
 
 

@@ -128,6 +128,7 @@ class Functions:
         async def on_loop(lease: models.Lease, context: Context) -> Any:
             with self._attempt(lease):
                 output = await handler(lease, context)
+                self._check_wait(output)
                 if self._begin_replay(context, output):
                     self._compare(lease, output, await handler(lease, context))
                 return output
@@ -135,6 +136,7 @@ class Functions:
         def in_thread(lease: models.Lease, context: Context) -> Any:
             with self._attempt(lease):
                 output = handler(lease, context)
+                self._check_wait(output)
                 if self._begin_replay(context, output):
                     self._compare(lease, output, handler(lease, context))
                 return output
@@ -162,6 +164,18 @@ class Functions:
             raise
         finally:
             self._replaying = None
+
+    def _check_wait(self, output: Any) -> None:
+        """Fail the test if its task starts to wait for something that cannot happen in a test."""
+        fields = output.fields if isinstance(output, Suspend) else {}
+        if fields.get("await_budget"):
+            self.violation = AssertionError("the task has spent its budget; raise it with task.options(...)")
+        elif (
+            fields.get("mailboxes")
+            and fields["wake_in"] is None
+            and not (fields["groups"] or fields["questions"])
+        ):
+            self.violation = AssertionError("the task waits for a message that is not in `send_messages`")
 
     def _begin_replay(self, context: Context, output: Any) -> bool:
         """Switch to replay mode if the task should be checked for determinism. Return True if so.

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Iterator, Mapping
+from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, TypeVar
 
+from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.plain_json import plain_json
 from tessera.durable.app import App
 from tessera.durable.task import Task
@@ -30,6 +31,7 @@ def run_task(
     approvals: Approvals = (),
     fake_steps: Mapping[Any, Any] | None = None,
     fake_tasks: Mapping[Task[..., Any], Any] | None = None,
+    send_messages: Sequence[Any] | Mapping[str, Sequence[Any]] = (),
     check_replay: bool = True,
     **kwargs: Any,
 ) -> TaskRun[R]:
@@ -51,6 +53,7 @@ def run_task(
             questions, or a function of the question. The answer `TIMEOUT` lets a question time out.
         fake_steps: Fakes for steps, by the step's name or by its function.
         fake_tasks: Fakes for child tasks and enqueued tasks, by task. A fake gets no `context` argument.
+        send_messages: The messages that the task can receive: a list, or a list for each mailbox by name.
         check_replay: After a task with steps finishes, replay it as a worker would after a crash.
             The replay must run no step and return the same result.
         **kwargs: The task's keyword arguments.
@@ -67,7 +70,12 @@ def run_task(
         run = run_task(report, docs, approvals=[True], fake_steps={"extract": "facts"})
         assert run.result.published and run.questions == ["Publish?"]
     """
-    options = {"fake_steps": fake_steps, "fake_tasks": fake_tasks, "check_replay": check_replay}
+    options: dict[str, Any] = {
+        "fake_steps": fake_steps,
+        "fake_tasks": fake_tasks,
+        "check_replay": check_replay,
+    }
+    options["send_messages"] = send_messages
     return _run("run_task", run_task_async(task, *args, approvals=approvals, **(kwargs | options)))
 
 
@@ -78,6 +86,7 @@ async def run_task_async(
     approvals: Approvals = (),
     fake_steps: Mapping[Any, Any] | None = None,
     fake_tasks: Mapping[Task[..., Any], Any] | None = None,
+    send_messages: Sequence[Any] | Mapping[str, Sequence[Any]] = (),
     check_replay: bool = True,
     **kwargs: Any,
 ) -> TaskRun[R]:
@@ -110,6 +119,9 @@ async def run_task_async(
             store, world, approvals, Functions(fake_steps or {}, fakes, replay=check_replay)
         )
         task_id = task.enqueue(*args, **kwargs).task_id
+        mailboxes = send_messages if isinstance(send_messages, Mapping) else {DEFAULT_MAILBOX: send_messages}
+        for mailbox, value in ((name, value) for name, sent in mailboxes.items() for value in sent):
+            task.handle(task_id).send(value, mailbox=mailbox)
         queues = dict.fromkeys([*task.app.queues, store.task(task_id).queue])
         worker = task.app.worker(queues, listener=simulation, **WORKER_SETTINGS)
         for schedule in store.schedules():

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
+import msgspec
 from msgspec import Meta
 
 from tessera.core import limits
-from tessera.core.models import After, Answer, KnownId, Limit, Model, Token, Version
+from tessera.core.models import After, Answer, Document, KnownId, Limit, Model, Token, Version
+from tessera.core.names import STREAM_ID_PATTERN
 
 EntryKind = Literal[
     "prompt", "message", "thought", "tool", "command", "output", "exit", "permission", "notice"
 ]
+StoredKind = Literal[EntryKind, "chunk", "reset"]  # the last two are written by `append_streams`
 EntryText = Annotated[str, Meta(max_length=limits.TRANSCRIPT_ENTRY_BYTES_MAX)]
 Label = Annotated[str, Meta(max_length=limits.TRANSCRIPT_LABEL_CHARS_MAX)]
 ExitCode = Annotated[int, Meta(ge=-(2**32), le=2**32)]
@@ -95,3 +98,111 @@ class Transcript(Answer, frozen=True):
     cursor: int
     """The value of `after` for the next read."""
     more: bool
+
+
+StreamToken = Annotated[str, Meta(pattern=STREAM_ID_PATTERN)]
+StreamAfter = Annotated[str, Meta(max_length=200)]
+
+
+class StreamPart(Model, frozen=True):
+    """Some chunks of one step, or a reset that withdraws the step's earlier chunks."""
+
+    step: StreamToken
+    """Identifies the step within its task."""
+    name: Label
+    """The step's name, for people."""
+    chunks: EntryText | None
+    """The text of a JSON array of chunks, up to 64 KiB. Null for a reset."""
+    omitted_bytes: Annotated[int, Meta(ge=0, le=limits.TRANSCRIPT_OMITTED_BYTES_MAX)] = 0
+
+
+class StreamAppend(Model, frozen=True):
+    """The parts to append to one leased task's stream."""
+
+    task_id: KnownId
+    fencing_token: Token
+    key: StreamToken
+    """Identifies this append, so that repeating it adds nothing."""
+    parts: Annotated[list[StreamPart], Meta(max_length=limits.TRANSCRIPT_ENTRIES_PER_APPEND_MAX)]
+    """Up to 100 parts, in order."""
+
+
+class AppendStreams(Model, frozen=True):
+    """A request to append to the streams of several tasks."""
+
+    appends: Annotated[list[StreamAppend], Meta(min_length=1, max_length=limits.STREAMS_PER_REQUEST_MAX)]
+    """One append for each of up to 200 tasks."""
+
+
+class StreamsAppended(Answer, frozen=True):
+    """The result of appending to streams."""
+
+    stored: int
+    """The number of parts that were new."""
+
+
+class StreamCursor(Model, frozen=True):
+    """A place in a task's stream."""
+
+    task_id: KnownId
+    after: StreamAfter | None = None
+    """The id of the last event received, or the previous page's `cursor`. Default: the beginning."""
+
+
+class ReadStream(StreamCursor, frozen=True):
+    """A request for the next events of a task's stream."""
+
+    follow: bool = False
+
+
+class ReadStreams(Model, frozen=True):
+    """A request for the next events of several streams."""
+
+    streams: Annotated[list[StreamCursor], Meta(min_length=1, max_length=limits.STREAMS_PER_REQUEST_MAX)]
+    """Up to 200 places from which to read."""
+
+
+class StreamEvent(Answer, frozen=True):
+    """An event of a task's stream.
+
+    A `chunk` has data that a step emitted. A `reset` withdraws all earlier chunks of its step, or of all
+    steps if `step` is null. A `gap` stands for events that were dropped because of a size limit.
+    """
+
+    id: str
+    """Pass this as `after` to continue behind this event."""
+    type: str
+    """`chunk`, `reset` or `gap`."""
+    step: str | None
+    """Identifies the step within its task. It stays the same if the step runs again."""
+    name: str | None
+    """The step's name."""
+    data: Document
+    """The chunk, as any JSON."""
+
+    def server_sent(self) -> bytes:
+        """Encode the event for a `text/event-stream` response.
+
+        Returns:
+            The event with its id, its type as the event's name, and its fields as JSON data.
+        """
+        data = msgspec.json.format(msgspec.json.encode(self), indent=-1)
+        return f"id: {self.id}\nevent: {self.type}\ndata: ".encode() + data + b"\n\n"
+
+
+class StreamPage(Answer, frozen=True):
+    """The next events of a stream."""
+
+    events: list[StreamEvent]
+    """The events, oldest first."""
+    cursor: str
+    """The value of `after` for the next read."""
+    ended: str | None
+    """The task's final state, once it has ended and no events remain."""
+
+
+class StreamPages(Answer, frozen=True):
+    """The next events of several streams."""
+
+    pages: list[StreamPage]
+    """One page for each stream, in the order of the request."""

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from types import SimpleNamespace
-from typing import Final
+from typing import NamedTuple
+
+from msgspec.structs import astuple, replace
 
 from tessera.access.grants import Caller
 from tessera.core import limits, text_sizes
+from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
 from tessera.queue import leases, tasks
+from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.transcripts.models import (
     AppendTranscript,
@@ -21,7 +26,15 @@ from tessera.transcripts.models import (
 )
 from tessera.transcripts.rows import TranscriptEnd, TranscriptRow
 
-_EMPTY: Final = TranscriptEnd(position=0, attempt=0, number=0, used=0)
+
+class Text(NamedTuple):
+    """An entry to store."""
+
+    kind: str
+    text: str
+    label: str
+    exit_code: int | None
+    omitted_bytes: int
 
 
 def append_transcript(
@@ -35,19 +48,42 @@ def append_transcript(
     for index, entry in enumerate(request.entries):
         text_sizes.check_text_size(entry.text, f"entries[{index}].text", limits.TRANSCRIPT_ENTRY_BYTES_MAX)
     task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
-    end: TranscriptEnd = tx.one("transcript_end", serial=task.serial) or _EMPTY
-    position = end.position
-    number, used = (end.number, end.used) if end.attempt == task.attempts else (0, 0)
-    if request.first_number > number + 1:
+    end = ends_of(tx, [task])[task.serial]
+    if request.first_number > end.number + 1:
         raise InvalidRequest(
             f"first_number: would leave a gap in the transcript; the next entry must have the number "
-            f"{number + 1}"
+            f"{end.number + 1}"
         )
-    rows = []
-    for entry in request.entries[number + 1 - request.first_number :]:
+    new = request.entries[end.number + 1 - request.first_number :]
+    rows = rows_after(tx, task, end, [Text(*astuple(entry)) for entry in new])
+    runtime.reach("append_transcript.read")
+
+    write(tx, rows)
+    runtime.reach("append_transcript.written")
+    return TranscriptAppended(task.attempts, end.number + len(rows))
+
+
+def ends_of(tx: Transaction, held: Sequence[TaskRow]) -> dict[int, TranscriptEnd]:
+    """Return where each leased task's transcript continues, by serial. Each attempt is counted afresh."""
+    stored = {
+        end.serial: end
+        for end in tx.all("transcript_ends", serials=json_text([task.serial for task in held]))
+    }
+    ends = {}
+    for task in held:
+        end = stored.get(task.serial) or TranscriptEnd(task.serial, 0, 0, 0, 0, "")
+        ends[task.serial] = end if end.attempt == task.attempts else replace(end, number=0, used=0)
+    return ends
+
+
+def rows_after(
+    tx: Transaction, task: TaskRow, end: TranscriptEnd, entries: Sequence[Text]
+) -> list[TranscriptRow]:
+    """Return the rows that store `entries` at the end of a leased task's transcript."""
+    rows, position, used = [], end.position, end.used
+    for number, entry in enumerate(entries, end.number + 1):
         size = size_of(entry.text)
         position += entry.omitted_bytes + size
-        number += 1
         used += size + limits.TRANSCRIPT_ENTRY_OVERHEAD_BYTES
         counters = (task.serial, position, size, task.attempts, number, used, tx.now)
         rows.append(TranscriptRow(*counters, entry.exit_code, entry.kind, entry.label, entry.text))
@@ -56,16 +92,17 @@ def append_transcript(
             "omitted_bytes: too large; the transcript's stored and skipped text together would exceed "
             f"{limits.INTEGER_MAX:,} bytes"
         )
-    runtime.reach("append_transcript.read")
+    return rows
 
+
+def write(tx: Transaction, rows: Sequence[TranscriptRow]) -> None:
+    """Store entries, and delete those in the middle of an attempt that has become too long."""
     if rows:
         tx.save_all("insert_transcript_entry", rows)
-        head, tail = limits.TRANSCRIPT_HEAD_BYTES, used - limits.TRANSCRIPT_TAIL_BYTES
-        if tail > head:
-            middle = SimpleNamespace(serial=task.serial, attempt=task.attempts, head=head, tail=tail)
-            tx.save_any("trim_transcript", [middle])
-    runtime.reach("append_transcript.written")
-    return TranscriptAppended(task.attempts, number)
+    head, tail = limits.TRANSCRIPT_HEAD_BYTES, limits.TRANSCRIPT_TAIL_BYTES
+    for last in {row.serial: row for row in rows if row.used - tail > head}.values():
+        middle = SimpleNamespace(serial=last.serial, attempt=last.attempt, head=head, tail=last.used - tail)
+        tx.save_any("trim_transcript", [middle])
 
 
 def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadTranscript) -> Transcript:

@@ -30,12 +30,15 @@ class TranscriptEnd(Row, frozen=True):
         number: The last entry's number within that attempt.
         used: The total bytes that the attempt has appended, plus a fixed overhead per entry. Deleting old
             entries does not reduce it.
+        label: The last entry's label.
     """
 
+    serial: int
     position: int
     attempt: int
     number: int
     used: int
+    label: str
 
 
 class TranscriptSize(Row, frozen=True):
@@ -43,3 +46,14 @@ class TranscriptSize(Row, frozen=True):
 
     position: int
     size: int
+
+
+class StreamRow(Row, frozen=True):
+    """An entry that a reader of a stream has not seen. `place` is the reader's index in the request."""
+
+    place: int
+    position: int
+    size: int
+    kind: str
+    label: str
+    text: str

@@ -1,7 +1,9 @@
--- name: transcript_end
+-- name: transcript_ends
 -- row: TranscriptEnd
--- Get the last entry of a task's transcript.
-select position, attempt, number, used from transcripts where serial = :serial order by position desc limit 1;
+-- Get the last transcript entry of each task in `serials` (a JSON array).
+select x.serial, x.position, x.attempt, x.number, x.used, x.label
+from json_each(:serials) j cross join transcripts x on x.serial = j.value
+  and x.position = (select max(position) from transcripts where serial = j.value);
 
 -- name: insert_transcript_entry
 -- Insert an entry of a transcript.
@@ -27,3 +29,16 @@ from transcripts where serial = :serial and position > :after and position <= :l
 -- row: TranscriptSize
 -- List the sizes of a task's last entries, newest first.
 select position, size from transcripts where serial = :serial order by position desc limit :limit;
+
+-- name: stream_entries
+-- row: StreamRow
+-- List the next entry for each [serial, position] in `places` (a JSON array), and those within `size` bytes after it.
+select j.key as place, x.position, x.size, x.kind, x.label, case when x.kind = 'chunk' then x.text else '' end as text
+from json_each(:places) j cross join transcripts x on x.serial = j.value ->> 0 and x.position > j.value ->> 1
+  and x.position <= :size + (select min(position) from transcripts where serial = j.value ->> 0 and position > j.value ->> 1)
+order by j.key, x.position;
+
+-- name: has_inherited_steps
+-- row: Scalar
+-- Return a row if a requeue has copied steps to a task.
+select number as value from steps where serial = :serial and number = 1 and is_inherited = 1;

@@ -3,27 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Final
 
 import msgspec
 
 from tessera.access.grants import Caller
 from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
+from tessera.limits import budgets
+from tessera.lineage.lineages import Lineages
 from tessera.queue import removed_tasks, tasks
+from tessera.queue.token_counts import tokens_in
 from tessera.storage.port import Transaction
 from tessera.triage.filters import parse_time
-from tessera.triage.models import AskCosts, Cost, Costs
-from tessera.triage.rows import DailyCost, JobCost
+from tessera.triage.models import AskCosts, Budget, Cost, Costs, WorkflowCost, WorkflowRef
+from tessera.triage.rows import DailyCost, JobCost, ModelUsage
 
 UNKNOWN = "unknown"  # the worker of a job whose lease ended without a result
-# Usage fields that do not overlap, so that their sum is the total number of tokens.
-TOKENS: Final = (
-    "input_tokens",
-    "output_tokens",
-    "cache_creation_input_tokens",
-    "cache_read_input_tokens",
-)
 
 
 def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) -> Costs:
@@ -64,15 +59,27 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
     )
 
 
-def tokens_in(usage: str) -> int:
-    """Return the number of tokens in an LLM call's usage JSON.
-
-    Uses the `total_tokens` field if it is present. Otherwise adds up the fields listed in `TOKENS`.
-    """
-    fields = msgspec.json.decode(usage)
-    total = fields.get("total_tokens")
-    numbers = [total] if isinstance(total, int) else [fields.get(name) for name in TOKENS]
-    return sum(number for number in numbers if isinstance(number, int))
+def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: WorkflowRef) -> WorkflowCost:
+    """Add up the cost of a task, its retries and their children, in the queues that the caller can read."""
+    task = tasks.readable_task(tx, caller, request.task_id)
+    queues = {queue.queue for queue in tasks.visible_queues(tx, caller)}
+    found: list[ModelUsage] = tx.all("workflow_usage", serial=Lineages(tx, [task.serial]).origin(task.serial))
+    rows, budget = [row for row in found if row.queue in queues], budgets.of_task(tx, task)
+    usages = (usage for row in rows for usage in msgspec.json.decode(row.usages, type=list[msgspec.Raw]))
+    return WorkflowCost(
+        usd=sum(row.cost_usd for row in rows),
+        tokens=sum(tokens_in(bytes(usage).decode()) for usage in usages),
+        unpriced_models=sorted({row.model for row in rows if row.unpriced}),
+        budget=None
+        if budget is None
+        else Budget(
+            budget.allowed_usd,
+            budget.allowed_tokens,
+            budget.spent_usd,
+            budget.spent_tokens,
+            budget.question_id,
+        ),
+    )
 
 
 def _spent(job: JobCost) -> DailyCost:

@@ -446,3 +446,37 @@ class Costs(Answer, frozen=True):
     whole: bool
     tokens: int = 0
     """The number of model input and output tokens."""
+
+
+class WorkflowRef(Model, frozen=True):
+    """Identifies a workflow by its outermost task."""
+
+    task_id: KnownId
+
+
+class Budget(Answer, frozen=True):
+    """What a workflow may spend and has spent. Null means unlimited."""
+
+    usd: float | None
+    """The dollars that it may spend, including what people have allowed since."""
+    tokens: int | None
+    """The tokens that it may use, including what people have allowed since."""
+    spent_usd: float
+    """The dollars that count against the budget."""
+    spent_tokens: int
+    """The tokens that count against the budget."""
+    question_id: str | None
+    """The open question that asks for more."""
+
+
+class WorkflowCost(Answer, frozen=True):
+    """The total cost of a task, its retries and all their children."""
+
+    usd: float
+    """The cost of the calls that have a price."""
+    tokens: int
+    """The input and output tokens of all calls."""
+    unpriced_models: list[str]
+    """The models of calls without a price, which `usd` leaves out."""
+    budget: Budget | None
+    """The budget that the task counts against."""

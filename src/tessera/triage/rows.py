@@ -151,3 +151,13 @@ class Announcement(Row, frozen=True):
     worker: str
     queue: str
     seen_at: int
+
+
+class ModelUsage(Row, frozen=True):
+    """A workflow's calls of one model in one queue. `usages` is a JSON array with the usage of each call."""
+
+    model: str
+    queue: int
+    cost_usd: float
+    usages: str
+    unpriced: int

@@ -252,3 +252,15 @@ delete from workers where seen_at < :before;
 -- List the announcements of workers, latest first.
 select w.worker, q.name as queue, w.seen_at from workers w cross join queues q on q.queue = w.queue
 where w.seen_at >= :since order by w.seen_at desc limit :limit;
+
+-- name: workflow_usage
+-- row: ModelUsage
+-- Add up the model jobs of a task, its requeues and their descendants, by model and queue.
+with recursive found (serial) as (
+  select :serial
+  union select t.serial from found f cross join tasks t on t.parent = f.serial or t.requeued_from = f.serial
+)
+select j.model, t.queue, coalesce(sum(j.cost_usd), 0) as cost_usd,
+  json_group_array(json(j.usage)) as usages, count(*) - count(j.cost_usd) as unpriced
+from found f cross join jobs j on j.serial = f.serial cross join tasks t on t.serial = f.serial
+group by j.model, t.queue order by j.model;

@@ -182,3 +182,18 @@ select t.serial, t.task_id, l.kind, t.depth + t.children + t.dependencies + t.de
      order by d.dependency limit 1)) as input_error
 from json_array_elements_text(cast(:task_ids as json)) j (value)
   join tasks t on t.task_id = j.value join lanes l on l.lane = t.lane;
+
+-- name: workflow_usage
+-- row: ModelUsage
+-- Add up the model jobs of a task, its requeues and their descendants, by model and queue.
+with recursive found (serial) as (
+  select :serial::bigint
+  union select n.serial from found f join lateral (
+    select serial from tasks where parent = f.serial union all select serial from tasks where requeued_from = f.serial
+  ) n on true
+)
+select j.model, t.queue, coalesce(sum(j.cost_usd), 0) as cost_usd,
+  '[' || string_agg(j.usage, ',') || ']' as usages, count(*) - count(j.cost_usd) as unpriced
+from found f join lateral (select * from jobs where serial = f.serial offset 0) j on true
+  join lateral (select queue from tasks where serial = f.serial offset 0) t on true
+group by j.model, t.queue order by j.model;

@@ -22,6 +22,7 @@ from tessera.core.models import (
     NULL,
     Document,
     EffectClass,
+    IdempotencyKey,
     Key,
     KnownId,
     Model,
@@ -37,14 +38,31 @@ from tessera.core.models import (
 from tessera.core.names import SHA256_PATTERN
 from tessera.files.models import MediaType
 from tessera.schedules.models import Cron, Every, Missed, Overlap, Zone
-from tessera.steps.models import Amount, StepBlobs, StepError, StepKey, StepKind, StepModel, StepName
-from tessera.transcripts.models import EntryKind, EntryText, ExitCode, Label
+from tessera.steps.models import (
+    Amount,
+    StepBlobs,
+    StepError,
+    StepInputText,
+    StepKey,
+    StepKind,
+    StepModel,
+    StepName,
+)
+from tessera.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
 FORMAT: Final = 5
 # An export has the lowest format that holds its data, so that earlier releases can read it if possible.
 FORMAT_MIN: Final = 2
 # The later parts are listed with the format that added each.
-LATER_PARTS: Final = {"transcripts": 3, "steps": 4, "shared_limits": 4, "groups": 5}
+LATER_PARTS: Final = {
+    "transcripts": 3,
+    "steps": 4,
+    "shared_limits": 4,
+    "groups": 5,
+    "messages": 5,
+    "budgets": 5,
+    "step_inputs": 5,
+}
 # Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
     "nouns": "What there is: facts, documents, summaries",
@@ -215,7 +233,7 @@ class TranscriptLine(Model, frozen=True, tag="transcript"):
     used: Count
     at: str
     exit_code: ExitCode | None
-    kind: EntryKind
+    kind: StoredKind
     label: Label
     text: EntryText
 
@@ -272,6 +290,40 @@ class GroupsEntry(Model, frozen=True, tag="groups"):
 
     task_id: KnownId
     members: list[GroupMember]
+
+
+class MessageEntry(Model, frozen=True, tag="message"):
+    """A message that was sent to a task."""
+
+    task_id: KnownId
+    number: Version
+    mailbox: Name
+    key: IdempotencyKey
+    sent_at: str
+    is_received: bool
+    value: Document
+
+
+class BudgetEntry(Model, frozen=True, tag="budget"):
+    """The budget that a task counts against. The tasks of one workflow have the same `budget`."""
+
+    task_id: KnownId
+    budget: KnownId
+    usd: Amount | None
+    tokens: Count | None
+    allowed_usd: Amount | None
+    allowed_tokens: Count | None
+    spent_usd: float
+    spent_tokens: Count
+    question_id: KnownId | None
+
+
+class StepInputEntry(Model, frozen=True, tag="step_input"):
+    """The recorded input of a durable step."""
+
+    task_id: KnownId
+    key: StepKey
+    input: StepInputText
 
 
 class RecordEntry(Model, frozen=True, tag="record"):
@@ -445,7 +497,8 @@ class ObjectEntry(Model, frozen=True, tag="object"):
     oldest: bool | UnsetType = UNSET  # retention removed the versions before this one
 
 
-Recorded = TranscriptLine | StepEntry | StepChunkEntry | GroupsEntry
+Extra = MessageEntry | BudgetEntry | StepInputEntry
+Recorded = TranscriptLine | StepEntry | StepChunkEntry | GroupsEntry | Extra
 TaskPart = ResultEntry | InputEntry | QuestionEntry | NoteEntry | JobEntry | EditEntry | Recorded
 Setting = CostEntry | InstructionsEntry | PauseEntry | ScheduleEntry
 Sequenced = ItemEntry | FeedHeadEntry | ObjectEntry

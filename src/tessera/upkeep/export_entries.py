@@ -25,7 +25,7 @@ from tessera.queue import define_queue, removed_tasks, tasks
 from tessera.queue.rows import QueueRow
 from tessera.schedules.models import Missed, Overlap
 from tessera.storage.port import Transaction
-from tessera.upkeep import export_files, export_steps, export_tasks
+from tessera.upkeep import export_files, export_steps, export_tasks, task_extras
 from tessera.upkeep.entries import (
     LATER_PARTS,
     CostEntry,
@@ -262,6 +262,18 @@ class _Reader:
                 after = dict(serial=own[-1].serial, origin=own[-1].origin)
                 yield f"{own[-1].serial}/{own[-1].origin}", [GroupsEntry(task_id, members)]
 
+    def messages(self) -> Pages:
+        """Yield the messages that were sent to tasks."""
+        return task_extras.exported(self._tx, "messages", self._numbers, self._request.after or "")
+
+    def budgets(self) -> Pages:
+        """Yield the budget of each task that has one."""
+        return task_extras.exported(self._tx, "budgets", self._numbers, self._request.after or "")
+
+    def step_inputs(self) -> Pages:
+        """Yield the recorded inputs of durable steps."""
+        return task_extras.exported(self._tx, "step_inputs", self._numbers, self._request.after or "")
+
     def records(self) -> Pages:
         """Yield every version of every record (a JSON document stored by key).
 
@@ -311,7 +323,10 @@ class _Reader:
             rows = {row for queue in self._names for row in matching_limits(self._tx, queue)}
         for row in sorted(rows, key=lambda row: row.resource):
             if row.resource > (self._request.after or ""):
-                yield row.resource, [{"type": "shared_limit", **asdict(row)}]
+                fields = asdict(row)
+                if row.tokens_per_minute is None:  # earlier releases reject the field
+                    del fields["tokens_per_minute"]
+                yield row.resource, [{"type": "shared_limit", **fields}]
 
     def schedules(self) -> Pages:
         """Yield the schedules in order of name."""

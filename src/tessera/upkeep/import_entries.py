@@ -26,6 +26,7 @@ from tessera.queue import tasks
 from tessera.storage.port import Overdue, Transaction
 from tessera.upkeep.entries import (
     BucketEntry,
+    BudgetEntry,
     CostEntry,
     EditEntry,
     Entry,
@@ -34,6 +35,7 @@ from tessera.upkeep.entries import (
     InputEntry,
     InstructionsEntry,
     ItemEntry,
+    MessageEntry,
     ObjectEntry,
     PauseEntry,
     RecordEntry,
@@ -42,6 +44,7 @@ from tessera.upkeep.entries import (
     Setting,
     StepChunkEntry,
     StepEntry,
+    StepInputEntry,
     TaskEntry,
     TranscriptLine,
     conflict_name,
@@ -110,7 +113,9 @@ class _Batch:
                 if isinstance(reason, Conflict):
                     plan.conflicts |= {entry.task_id} if isinstance(entry, TaskEntry) else references(entry)
             else:
-                if not isinstance(entry, StepChunkEntry | GroupsEntry):  # these count with their step or task
+                if not isinstance(
+                    entry, StepChunkEntry | StepInputEntry | GroupsEntry | BudgetEntry
+                ):  # mere parts
                     self.imported += is_new
                     self.known += not is_new
         self.tasks.close()
@@ -180,6 +185,8 @@ def _name(entry: Entry) -> str:
             return f"{entry.task_id} steps"
         case GroupsEntry():
             return f"{entry.task_id} groups"
+        case MessageEntry() | BudgetEntry() | StepInputEntry():
+            return f"{entry.task_id} {entry.__struct_config__.tag}"
         case ScheduleEntry():
             return f"schedule {entry.name}"
         case CostEntry() | InstructionsEntry() | PauseEntry():

@@ -30,6 +30,7 @@ from tessera.queue import briefs, removed_tasks, schema_text, stored_results
 from tessera.queue.rows import TaskRow
 from tessera.retention.receipt_log import ReceiptWriter
 from tessera.statistics.rows import UncountedChange
+from tessera.upkeep import task_extras
 from tessera.upkeep.entries import (
     EditEntry,
     Entry,
@@ -133,6 +134,8 @@ class TaskParts:
                 return self._steps.take_chunk(entry, task)
             case GroupsEntry():
                 return self._groups(entry)
+            case _:
+                return task_extras.take(self._plan, entry)
 
     def take_removed(self, entry: RemovedEntry) -> bool:
         """Prepare to import what remains of a deleted task: its id and receipts (hashes of its results).

@@ -161,6 +161,7 @@ class ExportEntries(Model, frozen=True):
       and records also get more fields.
     - 3: `transcripts`.
     - 4: `steps` and `shared_limits`.
+    - 5: `groups`, `messages`, `budgets` and `step_inputs`.
 
     Notes on a task come with `tasks`, so `notes` covers only notes on queues. `removed` and `costs` describe
     deleted tasks. `blobs` returns only hashes; use `get_blob` for the content.
@@ -183,6 +184,9 @@ class ExportEntries(Model, frozen=True):
         "steps",
         "groups",
         "shared_limits",
+        "messages",
+        "budgets",
+        "step_inputs",
     ] = "tasks"
     queues: Annotated[str, Meta(max_length=6_500)] | None = None
     """Comma-separated queue names. Default: all queues."""

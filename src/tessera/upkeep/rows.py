@@ -439,3 +439,42 @@ class StoredStep(Row, frozen=True):
     task_id: str
     key: str
     sha256: str
+
+
+class ExportedMessage(Row, frozen=True):
+    """A message of the task `serial`."""
+
+    serial: int
+    task_id: str
+    number: int
+    mailbox: str
+    key: str
+    sent_at: int
+    is_received: int
+    value: str
+
+
+class ExportedBudget(Row, frozen=True):
+    """The budget that the task `serial` counts against. `number` is always 1."""
+
+    serial: int
+    task_id: str
+    number: int
+    budget: str
+    usd: float | None
+    tokens: int | None
+    allowed_usd: float | None
+    allowed_tokens: int | None
+    spent_usd: float
+    spent_tokens: int
+    question_id: str | None
+
+
+class ExportedStepInput(Row, frozen=True):
+    """The input of a step of the task `serial`."""
+
+    serial: int
+    task_id: str
+    number: int
+    key: str
+    input: str

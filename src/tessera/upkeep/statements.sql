@@ -874,3 +874,62 @@ select t.serial, o.serial, j.value ->> 0, c.serial
 from json_each(:rows) j cross join tasks t on t.task_id = :task_id cross join tasks o on o.task_id = j.value ->> 1
   cross join tasks c on c.task_id = j.value ->> 2 where true
 on conflict (serial, origin) do nothing;
+
+-- name: exported_messages
+-- row: ExportedMessage
+-- A page of the messages of the tasks in the given queues (a JSON array of numbers).
+select m.serial, t.task_id, m.number, m.mailbox, m.key, m.sent_at, m.is_received, m.value
+from task_messages m cross join tasks t on t.serial = m.serial
+where (m.serial, m.number) > (:serial, :number) and t.queue in (select value from json_each(:queues))
+order by m.serial, m.number limit :limit;
+
+-- name: exported_budgets
+-- row: ExportedBudget
+-- A page of the tasks with a budget in the given queues (a JSON array of numbers).
+select t.serial, t.task_id, 1 as number, b.* from tasks t cross join budgets b on b.budget = t.budget
+where (t.serial, 1) > (:serial, :number) and t.serial >= :serial and t.queue in (select value from json_each(:queues))
+  and exists (select 1 from budgets)
+order by t.serial limit :limit;
+
+-- name: exported_step_inputs
+-- row: ExportedStepInput
+-- A page of the step inputs of the tasks in the given queues (a JSON array of numbers).
+select s.serial, t.task_id, s.number, s.key, s.input from steps s cross join tasks t on t.serial = s.serial
+where (s.serial, s.number) > (:serial, :number) and s.input is not null and t.queue in (select value from json_each(:queues))
+order by s.serial, s.number limit :limit;
+
+-- name: stored_messages
+-- row: Text
+-- List the keys of a task's messages that have this number or this key. One with another number gets a suffix.
+select m.key as value from tasks t cross join task_messages m on m.serial = t.serial and m.number = :number
+where t.task_id = :task_id
+union all
+select m.key || ' ' from tasks t cross join task_messages m on m.serial = t.serial and m.key = :key and m.number <> :number
+where t.task_id = :task_id;
+
+-- name: stored_budget
+-- row: Text
+-- Get the budget of a task, if it has one.
+select budget as value from tasks where task_id = :task_id and budget is not null;
+
+-- name: stored_step_input
+-- row: Scalar
+-- Return a row if a step has a recorded input.
+select s.number as value from tasks t cross join steps s on s.serial = t.serial and s.key = :key
+where t.task_id = :task_id and s.input is not null;
+
+-- name: import_message
+-- Insert a message, unless the task has one with its number or key.
+insert into task_messages (serial, number, mailbox, key, sent_at, is_received, value)
+values ((select serial from tasks where task_id = :task_id), :number, :mailbox, :key, :sent_at, :is_received, :value)
+on conflict do nothing;
+
+-- name: import_budget
+-- Insert a budget, unless another of its tasks has brought it.
+insert into budgets (budget, usd, tokens, allowed_usd, allowed_tokens, spent_usd, spent_tokens, question_id)
+values (:budget, :usd, :tokens, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens, :question_id)
+on conflict do nothing;
+
+-- name: import_step_input
+-- Give a step its input.
+update steps set input = :input where serial = (select serial from tasks where task_id = :task_id) and key = :key;

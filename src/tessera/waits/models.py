@@ -7,7 +7,19 @@ from typing import Annotated
 from msgspec import Meta
 
 from tessera.core import limits, names
-from tessera.core.models import NULL, Answer, Delay, Document, KnownId, Model, Reason, Token
+from tessera.core.models import (
+    NULL,
+    After,
+    Answer,
+    Delay,
+    Document,
+    IdempotencyKey,
+    KnownId,
+    Model,
+    Name,
+    Reason,
+    Token,
+)
 from tessera.queue.models import Child
 
 WaitName = Annotated[str, Meta(pattern=names.STEP_KEY_PATTERN)]
@@ -34,6 +46,17 @@ class WaitQuestion(Model, frozen=True):
     """The number of seconds for which the question can be answered."""
 
 
+class WaitMailbox(Model, frozen=True):
+    """A mailbox from which a task waits for a message."""
+
+    name: Name
+    """The mailbox's name."""
+    after: After = 0
+    """The number of the last message that the task has received from it."""
+    schema: Document = NULL
+    """A JSON Schema for the next message. While the task is suspended, other values are rejected."""
+
+
 class UpdateWaits(Model, frozen=True):
     """A request by the lease holder to change what its task waits for, and optionally to suspend the task."""
 
@@ -47,6 +70,10 @@ class UpdateWaits(Model, frozen=True):
     """The groups that the task waits for."""
     questions: Annotated[list[WaitQuestion], Meta(max_length=limits.QUESTIONS_AWAITED_MAX)] | None = None
     """All questions that the task waits for. Default: unchanged."""
+    mailboxes: Annotated[list[WaitMailbox], Meta(max_length=limits.MAILBOXES_AWAITED_MAX)] = []
+    """The mailboxes that the task waits for."""
+    await_budget: bool = False
+    """With `suspend`, wait only until a person has raised the task's spent budget."""
     reset_failures: bool = False
     """Set the task's failure count to 0."""
     suspend: bool = False
@@ -81,6 +108,19 @@ class WaitAnswer(Answer, frozen=True):
     answered_at: str
 
 
+class WaitMessage(Answer, frozen=True):
+    """The next message in a mailbox that a task waits for."""
+
+    mailbox: str
+    """The mailbox's name."""
+    number: int
+    """The message's position among those that were sent to the task."""
+    value: Document
+    """The message."""
+    sent_at: str
+    """When the message was stored."""
+
+
 class Waits(Answer, frozen=True):
     """The groups that a task waits for and the answers to its questions, as of the store's time `now`."""
 
@@ -90,3 +130,26 @@ class Waits(Answer, frozen=True):
     """The groups that the task waits for."""
     answers: list[WaitAnswer]
     """The answers to the questions that the task waits for."""
+    messages: list[WaitMessage] = []
+    """The next message of each listed mailbox that has one."""
+
+
+class SendMessage(Model, frozen=True):
+    """A request to send a message to a task."""
+
+    task_id: KnownId
+    value: Document
+    """The message, as any JSON up to 128 KiB."""
+    mailbox: Name = names.DEFAULT_MAILBOX
+    """The name of one of the task's mailboxes."""
+    key: IdempotencyKey | None = None
+    """Identifies the message within its task, so that sending it again adds nothing."""
+
+
+class MessageSent(Answer, frozen=True):
+    """The receipt for a message."""
+
+    number: int
+    """The message's position among those that were sent to the task, from 1."""
+    sent_at: str
+    """When the message was stored."""

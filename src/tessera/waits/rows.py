@@ -11,6 +11,7 @@ class WaitsRow(Row, frozen=True):
     serial: int
     is_suspended: int
     needs_cleanup: int
+    awaited: str | None  # see `suspensions.mailboxes_of`
 
 
 class MemberRow(Row, frozen=True):
@@ -37,3 +38,20 @@ class KeyedQuestion(Row, frozen=True):
     is_withdrawn: int
     answer: str | None
     answered_at: int | None
+
+
+class MessageRow(Row, frozen=True):
+    """A message that was sent to a task."""
+
+    number: int
+    mailbox: str
+    sent_at: int
+    value: str
+
+
+class MessageCounts(Row, frozen=True):
+    """The number of a task's last message, and of its unread ones in all mailboxes and in one."""
+
+    last: int
+    unread: int
+    unread_here: int

@@ -1,13 +1,14 @@
 -- name: waits_of
 -- row: WaitsRow
 -- List the tasks in `serials` (a JSON array) that use `update_waits`.
-select w.serial, case when w.suspended_attempt = t.attempts then 1 else 0 end as is_suspended, w.needs_cleanup
+select w.serial, case when w.suspended_attempt = t.attempts then 1 else 0 end as is_suspended, w.needs_cleanup, w.awaited
 from json_each(:serials) j cross join task_waits w on w.serial = j.value cross join tasks t on t.serial = w.serial;
 
 -- name: save_waits
 -- Record that a task uses `update_waits`. `attempt` is null unless the task is being suspended.
-insert into task_waits (serial, suspended_attempt, needs_cleanup) values (:serial, :attempt, :needs_cleanup)
-on conflict (serial) do update set suspended_attempt = excluded.suspended_attempt, needs_cleanup = excluded.needs_cleanup;
+insert into task_waits (serial, suspended_attempt, needs_cleanup, awaited) values (:serial, :attempt, :needs_cleanup, :awaited)
+on conflict (serial) do update
+set suspended_attempt = excluded.suspended_attempt, needs_cleanup = excluded.needs_cleanup, awaited = excluded.awaited;
 
 -- name: children_among
 -- row: Scalar
@@ -126,3 +127,31 @@ select q.park as value
 from tasks t cross join task_waits w on w.serial = t.serial and w.suspended_attempt = t.attempts
   cross join questions q on q.serial = t.serial and q.is_withdrawn = 0 and coalesce(q.wait_key, '') <> ''
 where t.serial = :serial and (q.expires_at is null or q.expires_at > t.updated_at) order by q.park limit 1;
+
+-- name: message_keyed
+-- row: MessageRow
+-- Find a task's message by its key.
+select number, mailbox, sent_at, value from task_messages where serial = :serial and key = :key;
+
+-- name: next_message
+-- row: MessageRow
+-- Get the first message after a number in one of a task's mailboxes.
+select number, mailbox, sent_at, value from task_messages where serial = :serial and mailbox = :mailbox and number > :after
+order by number limit 1;
+
+-- name: message_counts
+-- row: MessageCounts
+-- Get the number of a task's last message, and count its unread ones.
+select coalesce((select max(number) from task_messages where serial = :serial), 0) as last, count(*) as unread,
+  count(case when mailbox = :mailbox then 1 end) as unread_here
+from task_messages where serial = :serial and is_received = 0;
+
+-- name: insert_message
+-- Insert an unread message.
+insert into task_messages (serial, number, mailbox, key, sent_at, is_received, value)
+values (:serial, :number, :mailbox, :key, :sent_at, 0, :value);
+
+-- name: mark_received
+-- Mark the messages of a mailbox as received, up to a number.
+update task_messages set is_received = 1
+where serial = :serial and mailbox = :mailbox and number <= :after and is_received = 0;

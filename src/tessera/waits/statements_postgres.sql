@@ -3,7 +3,7 @@
 -- name: waits_of
 -- row: WaitsRow
 -- List the tasks in `serials` (a JSON array) that use `update_waits`.
-select w.serial, case when w.suspended_attempt = t.attempts then 1 else 0 end as is_suspended, w.needs_cleanup
+select w.serial, case when w.suspended_attempt = t.attempts then 1 else 0 end as is_suspended, w.needs_cleanup, w.awaited
 from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
   join task_waits w on w.serial = j.value join tasks t on t.serial = w.serial;
 

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Final
+
+import msgspec
 
 from tessera.core.canonical_json import json_text
 from tessera.storage.port import Transaction
 from tessera.waits.rows import WaitsRow
+
+FOR_BUDGET: Final = '{"":null}'  # `awaited` of a task that waits for its budget; no mailbox has this name
 
 
 def of_tasks(tx: Transaction, serials: Iterable[int]) -> dict[int, WaitsRow]:
@@ -18,3 +23,8 @@ def of_tasks(tx: Transaction, serials: Iterable[int]) -> dict[int, WaitsRow]:
 def suspended(tx: Transaction, serials: Iterable[int]) -> set[int]:
     """Return those of the given tasks whose last lease ended with a suspension."""
     return {serial for serial, row in of_tasks(tx, serials).items() if row.is_suspended}
+
+
+def mailboxes_of(row: WaitsRow) -> dict[str, str | None] | None:
+    """Return the schema for each mailbox that a suspended task waits for, or None if an import lost them."""
+    return None if row.awaited is None else msgspec.json.decode(row.awaited)

@@ -7,15 +7,18 @@ from types import SimpleNamespace
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import StaleLease
+from tessera.core.limits import DELAY_SECONDS_MAX
 from tessera.core.models import raw
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.timestamps import rfc3339
+from tessera.limits import budgets
 from tessera.queue import cancelled_jobs, event_log, leases, tasks, transitions
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.waits import suspensions
 from tessera.waits.groups import GroupChanges
+from tessera.waits.mailboxes import Mailboxes
 from tessera.waits.models import UpdateWaits, WaitAnswer, Waits
 from tessera.waits.questions import QuestionChanges, has_expired
 from tessera.waits.rows import KeyedQuestion
@@ -25,8 +28,8 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     """Start or cancel groups of children and ask questions, and report which of these waits are over.
 
     The lease continues unless `suspend` is true. A suspended task becomes ready when a listed group has no
-    unfinished child, a listed question is answered, or `wake_in` seconds have passed. Repeating a request
-    changes nothing.
+    unfinished child, a listed question is answered, a listed mailbox has a message, or `wake_in` seconds have
+    passed. Repeating a request changes nothing.
     """
     task, is_repeat = _task(tx, caller, request)
     if is_repeat:
@@ -38,25 +41,36 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         for row in questions.listed
         if row.answered_at is not None
     ]
-    waits = Waits(rfc3339(tx.now), children.groups, answers)
+    mailboxes = Mailboxes(tx, task, request.mailboxes)
+    shortage = budgets.Shortage(tx, task) if request.await_budget and request.suspend else None
+    waits = Waits(rfc3339(tx.now), children.groups, answers, mailboxes.messages)
     resets = request.reset_failures and task.failures > 0
     after = transitions.recounted(
         task, children.created, children.cancelled, len(questions.new), resets=resets
     )
     running = cancelled_jobs.running(tx, [task.serial] if request.suspend else [])
     unexpired = (row for row in questions.listed if not has_expired(row, tx.now))
-    question = next(unexpired, None) if request.suspend and not _is_over(request, waits) else None
+    question = (
+        next(unexpired, None) if request.suspend and not (shortage or _is_over(request, waits)) else None
+    )
     runtime.reach("update_waits.read")
 
     children.write(tx, caller.key_id)
     questions.write(tx, question)
+    mailboxes.write(tx)
     if resets:
         event_log.note(tx, "failures_reset", task, caller.key_id)
     if request.suspend or request.children or questions.new:
         attempt = task.attempts if request.suspend else None
-        tx.write("save_waits", serial=task.serial, attempt=attempt, needs_cleanup=int(request.needs_cleanup))
+        awaited = suspensions.FOR_BUDGET if shortage else json_text(mailboxes.schemas)
+        cleanup = int(request.needs_cleanup)
+        tx.write("save_waits", serial=task.serial, attempt=attempt, needs_cleanup=cleanup, awaited=awaited)
     if request.suspend:
-        _suspend(tx, caller.key_id, after, request, waits, question)
+        if shortage is None:
+            _suspend(tx, caller.key_id, after, request, waits, question)
+        else:
+            shortage.ask(tx, runtime.new_id("q_"))
+            _delay(tx, caller.key_id, after, DELAY_SECONDS_MAX if shortage.is_spent else 0)
         cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     elif after != task:
         tasks.save(tx, transitions.revised(after))
@@ -81,10 +95,14 @@ def _is_over(request: UpdateWaits, waits: Waits) -> bool:
     """Return True if a condition for waking the task already holds."""
     ended = [group.ended_at is not None for group in waits.groups]
     return (
-        bool(waits.answers)
+        bool(waits.answers or waits.messages)
         or request.wake_in == 0
         or (any(ended) and (all(ended) or not request.wake_on_all))
     )
+
+
+def _delay(tx: Transaction, key_id: str | None, task: TaskRow, seconds: float) -> None:
+    tasks.move(tx, task, transitions.released(task, tx.now, seconds), "released", key_id)
 
 
 def _suspend(
@@ -98,8 +116,12 @@ def _suspend(
     """End the lease. `question` is the oldest open question, if the task has to wait for one."""
     is_over = _is_over(request, waits)
     if is_over or not (question or request.groups):
-        delay = 0 if is_over else request.wake_in or 0
-        tasks.move(tx, task, transitions.released(task, tx.now, delay), "released", key_id)
+        _delay(
+            tx,
+            key_id,
+            task,
+            0 if is_over else request.wake_in or (DELAY_SECONDS_MAX if request.mailboxes else 0),
+        )
         return
     if task.children:
         shared = "" if request.wake_on_all else None

@@ -277,8 +277,8 @@ class Attempt:
             case Park(reason, resume_within, input_schema):
                 parking = self.held.park(reason, resume_within, input_schema)
                 return self._transition(parking, reports.PARKED)
-            case Suspend(fields, word):
-                sleep = Release(fields["wake_in"], reason="sleeping") if word == reports.RELEASED else None
+            case Suspend(fields, word, reason):
+                sleep = Release(fields["wake_in"] or 0, reason=reason) if word == reports.RELEASED else None
                 return self._transition(self.held.suspend(fields), word, sleep)
             case errors.StaleLease():  # raised by the handler's own store call or by `Context.check`
                 raise outcome

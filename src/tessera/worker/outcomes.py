@@ -83,6 +83,7 @@ class Suspend(Struct, frozen=True):
 
     fields: Mapping[str, Any]
     word: str
+    reason: str = "sleeping"  # shown if the task is only delayed
 
 
 class Stopped(Exception):

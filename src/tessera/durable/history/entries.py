@@ -8,7 +8,7 @@ from typing import Any, Final, Literal
 
 from msgspec import Struct
 
-Kind = Literal["step", "sleep", "timer", "question", "children"]  # a timer is one of asyncio's
+Kind = Literal["step", "sleep", "timer", "question", "children", "message"]  # a timer is one of asyncio's
 Row = dict[str, Any]  # an item of `record_steps`
 
 # Keys and key prefixes of the rows that are found without reading the whole history.
@@ -104,6 +104,20 @@ class Raised(End):
     is_final: bool = False
 
 
+class Received(Returned):
+    """The function received the message with this number. The output is its value."""
+
+    mailbox: str = ""
+    number: int = 0
+
+
+class Refused(Raised):
+    """The message with this number had the wrong type. Unlike other failures, this outlasts a retry."""
+
+    mailbox: str = ""
+    number: int = 0
+
+
 class Expired(End):
     """A timer fired, or a question timed out. `during` is the key of the branch's unfinished call."""
 
@@ -159,6 +173,19 @@ class Continued(Event):
 
     scope: str
     generation: int
+    received: dict[str, int] = {}
+
+
+class Emitted(Event):
+    """A try of the step with the key `key` is about to write to the stream."""
+
+    key: str
+
+
+class Forked(Event):
+    """The entries so far were copied from another task. The output is the detail of the step to run again."""
+
+    scope: str
 
 
 AnyEvent = (
@@ -176,6 +203,10 @@ AnyEvent = (
     | Patched
     | Cancelled
     | Continued
+    | Received
+    | Refused
+    | Emitted
+    | Forked
 )
 
 

@@ -48,6 +48,8 @@ class History:
         generation: How often the task has continued as new.
         has_progressed: True if a step or a child has succeeded since the last failed attempt.
         diverged_at: The position at which `rerun_changed` last left the recorded path.
+        received: The number of the last message that was taken from each mailbox.
+        streamed: The names of the steps whose chunks are in the stream and have not been reset, by key.
     """
 
     def __init__(self, save: Callable[[Entry, dict[str, Any]], None]) -> None:
@@ -58,6 +60,8 @@ class History:
         self.results = self.setbacks = self.generation = 0
         self.has_progressed = False
         self.diverged_at = -1
+        self.received: dict[str, int] = {}
+        self.streamed: dict[str, str] = {}
         self.patches: dict[str, bool] = {}
         self.cancellation: Entry | None = None
         self.continuation: Entry | None = None
@@ -129,6 +133,11 @@ class History:
                 self.record_of(call, entry.name).start = entry
             case events.Retried(call):
                 self.record_of(call, entry.name).retries += 1
+                self.streamed.pop(call.key, None)
+            case events.Emitted(key):
+                self.streamed[key] = entry.name
+            case events.Forked():
+                self._fork(entry)
             case events.Amended(key, changes) if isinstance(end := self._by_key[key].event, events.End):
                 end.changes = changes
             case events.Relied(keys):
@@ -144,7 +153,8 @@ class History:
                 self.patches[name] = applies
             case events.Cancelled():
                 self.cancellation, self.setbacks = entry, 0
-            case events.Continued(_, generation):
+            case events.Continued(_, generation, received):
+                self.received = dict(received)
                 self.continuation, self.generation, self.has_progressed = entry, generation, True
 
     def _apply_end(self, entry: Entry, record: Record) -> None:
@@ -153,12 +163,29 @@ class History:
         is_success = isinstance(entry.event, events.Returned)
         if not is_success:
             self.setbacks |= entry.bit
+            self.streamed.pop(record.identity.key, None)
+        if isinstance(event := entry.event, events.Received | events.Refused):
+            self.received[event.mailbox] = event.number
         if record.identity.kind in ("step", "children") and not record.identity.outer:
             self.results |= entry.bit
             self.has_progressed |= is_success
 
+    def _fork(self, entry: Entry) -> None:
+        """Forget the open failures, the original task's waits, and the inside of the chosen step."""
+        for setback in self.members(self.setbacks):
+            self._remove(setback)
+        inner = list(self.inside((entry.output or {}).get("call", {}).get("key") or "none"))
+        for record in inner:  # the list grows
+            record.end = None
+            inner += self.inside(record.identity.key)
+        for record in (each for each in self.records.values() if each.end is None):
+            record.start, record.retries = record.start if record.identity.kind == "sleep" else None, 0
+        self.streamed.clear()
+
     def _remove(self, entry: Entry) -> None:
         self.setbacks &= ~entry.bit
+        if isinstance(event := entry.event, events.Received):
+            self.received[event.mailbox] = min(self.received[event.mailbox], event.number - 1)
         if isinstance(entry.event, events.CallEvent):
             record = self.records[entry.event.call.key]
             record.end, record.missed = record.missed, None

@@ -67,6 +67,11 @@ class Inputs:
             ]
             self._is_simple = False
 
+    @property
+    def captured(self) -> dict[str, Any]:
+        """The data that a step's function has captured from the task function, by variable."""
+        return {label: self._around.watched[label].value for label in self._around.captured}
+
     @classmethod
     def of_data(cls, value: object) -> Inputs:
         """Return the inputs of a call that takes only data, such as a child's arguments or a question."""

@@ -67,6 +67,8 @@ class Family:
         """Wait again for failed children that were requeued, if only questions and sleeps have followed."""
         history, later = self._execution.history, 0
         for entry in reversed(history.entries):
+            if isinstance(entry.event, events.Forked):  # earlier children belong to another task
+                return
             if isinstance(entry.event, events.CallEvent):
                 later |= entry.bit
                 if entry.event.call.kind in ("step", "children"):

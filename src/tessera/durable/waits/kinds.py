@@ -7,6 +7,8 @@ from typing import Any, Final
 
 from tessera import models
 from tessera.core.limits import SECOND_US
+from tessera.core.timestamps import instant_us
+from tessera.durable import values
 from tessera.durable.execution import Execution
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
@@ -106,6 +108,24 @@ class Question(Wait):
         if execution.history.diverged_at >= 0:  # restoring the earlier code would bring these back
             event.unseen = [each.end.key for each in execution.replay.unclaimed if each.end]
         return {"output": self.text + self.remark}
+
+
+class Receive(Wait):
+    """A call of `context.receive`."""
+
+    def __init__(self, mailbox: str, hint: Any, timeout: float | None) -> None:
+        super().__init__("message", "receive", Inputs.of_data(mailbox))
+        self.mailbox, self.hint, self.seconds = mailbox, hint, timeout
+
+    def offer(self, message: models.WaitMessage) -> None:
+        """Make a message the wait's outcome. It leaves the mailbox only when that outcome is recorded."""
+        event: type[events.Received | events.Refused] = events.Received
+        try:
+            values.from_json(message.value, self.hint)
+        except values.InvalidValue:
+            event = events.Refused
+        self.outcome = event(self.identity, mailbox=self.mailbox, number=message.number), message.value
+        self.ended_us = instant_us(message.sent_at)
 
 
 class Children(Wait):

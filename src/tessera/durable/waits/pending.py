@@ -17,7 +17,7 @@ from tessera.durable import values
 from tessera.durable.execution import Execution
 from tessera.durable.history import entries as events
 from tessera.durable.waits.children import Family
-from tessera.durable.waits.kinds import Children, Question, Wait
+from tessera.durable.waits.kinds import Children, Question, Receive, Wait
 from tessera.worker import reports
 from tessera.worker.outcomes import Failed, Suspend
 
@@ -32,7 +32,7 @@ class PendingWaits:
     """The waits of one run that have started and not ended.
 
     Attributes:
-        remote: The questions and children among them.
+        remote: The questions, children and messages among them.
         suspended: The waits and timers for which the task gives up its lease.
         is_stale: True if some of those began in an earlier run, and the store has not been asked about them.
         has_changes: True if the store does not know of a new or an abandoned wait.
@@ -66,7 +66,7 @@ class PendingWaits:
             wait.conclude({})
         elif wait.kind != "sleep":
             self.remote[wait] = None
-            self.is_stale |= not is_new
+            self.is_stale |= not is_new or isinstance(wait, Receive)  # a message may be there already
             self.has_changes = True
             self._has_news |= is_new
 
@@ -74,10 +74,12 @@ class PendingWaits:
         """Forget a wait that has ended, or abandon one that has not. Abandoned children are cancelled."""
         self.all.pop(wait, None)
         self.remote.pop(wait, None)
+        if isinstance(wait, Receive):  # the next call on that mailbox has its turn
+            self.is_stale |= wait.mailbox in _receivers(self.remote)
         if (
             wait.start
             and not wait.end
-            and wait.kind != "sleep"
+            and wait.kind not in ("sleep", "message")
             and not (self._execution.is_over or self.suspended)
         ):
             self._abandoned.append(wait)
@@ -94,6 +96,13 @@ class PendingWaits:
             ended.append(wait := waits[answer.key])
             wait.outcome = events.Returned(wait.identity), answer.answer
             wait.ended_us = instant_us(answer.answered_at)
+        receivers = _receivers(self.remote)
+        for message in news.messages:
+            if message.number <= self._execution.history.received.get(message.mailbox, 0):
+                self.is_stale = True  # it was received during the request
+            elif receiver := receivers.get(message.mailbox):
+                receiver.offer(message)
+                ended.append(receiver)
         self._has_news |= bool(ended)
         return ended
 
@@ -109,7 +118,9 @@ class PendingWaits:
         fields |= {"wake_in": wake_in, "wake_on_all": until_all, "needs_cleanup": execution.needs_cleanup}
         if fields["questions"] or fields["groups"]:
             return Suspend(fields, reports.PARKED if fields["questions"] else reports.SPLIT)
-        return Suspend(fields, reports.RELEASED)
+        return Suspend(
+            fields, reports.RELEASED, "waiting for a message" if fields["mailboxes"] else "sleeping"
+        )
 
     async def cancel_revived(self) -> None:
         """Cancel the abandoned children again. Requeuing a parent can bring back all its failed children."""
@@ -125,8 +136,8 @@ class PendingWaits:
             return await held.request(partial(held.link.store.update_waits, held.lease.task_id, **fields))
         except (errors.InvalidRequest, errors.NotFound) as error:
             raise Failed(
-                f"the task's children or questions were rejected: {error.detail}. Correct that, then run "
-                "`tessera retry`",
+                f"the task's children, questions or mailboxes were rejected: {error.detail}. "
+                "Correct that, then run `tessera retry`",
                 retry=False,
             ) from None
 
@@ -146,7 +157,11 @@ class PendingWaits:
         for batch in _batches(groups):
             await self.send(children=batch)
         questions = [self._question(wait) for wait in waits if isinstance(wait, Question)]
-        return {"groups": [wait.store_key for wait in groups], "questions": questions}
+        mailboxes = [
+            {"name": name, "after": history.received.get(name, 0), "schema": values.schema_of(wait.hint)}
+            for name, wait in _receivers(waits).items()
+        ]
+        return {"groups": [wait.store_key for wait in groups], "questions": questions, "mailboxes": mailboxes}
 
     async def _ended_children(self, groups: list[models.WaitGroup], waits: dict[str, Any]) -> list[Wait]:
         times_us: dict[Children, int] = {}
@@ -171,6 +186,11 @@ class PendingWaits:
 
     def _seconds_until(self, time_us: int) -> float:
         return (time_us - self._execution.now_us()) / SECOND_US
+
+
+def _receivers(waits: Iterable[Wait]) -> dict[str, Receive]:
+    """Return the call that gets the next message of each mailbox: the one that has waited longest."""
+    return {wait.mailbox: wait for wait in reversed(list(waits)) if isinstance(wait, Receive)}
 
 
 def _batches(waits: list[Children]) -> Iterator[list[dict[str, Any]]]:

@@ -18,9 +18,9 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.library import Tessera
+from tessera.queue.token_counts import tokens_in
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.permissions.rules import ALLOW, Request
-from tessera.triage.costs import tokens_in
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun, register
 

@@ -9,9 +9,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.queue.token_counts import TOKENS
 from tessera.swarm.runners.live.activity import Activity, JsonLinesTail, Screen
 from tessera.swarm.runners.live.events import Events
-from tessera.triage.costs import TOKENS
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
 

@@ -1,0 +1,122 @@
+"""Describe a step's inputs for people: as JSON, shortened to a size limit, and without secrets."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import date, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import cache, partial
+from itertools import islice
+from pathlib import PurePath
+from types import FunctionType
+from typing import Any, Final
+from uuid import UUID
+
+import msgspec
+
+from tessera.core import secret_variables
+from tessera.core.limits import STEP_INPUT_CHARS_MAX
+from tessera.core.redaction import MARK, Redactor, excerpt
+from tessera.durable.stored.credentials import is_credential
+
+# The characters of each text and the items of each container to keep. Each is tried until the whole fits.
+_SIZES: Final = ((STEP_INPUT_CHARS_MAX, 200), (4_000, 40), (1_000, 12), (200, 6), (40, 2))
+_DEPTH_MAX: Final = 8
+_MARGIN_CHARS: Final = 300  # beyond a cut, so that a secret which it divides is still recognised
+_AS_TEXT: Final = (date, time, timedelta, Decimal, UUID, PurePath, Enum)
+
+
+class _TooLarge(Exception):
+    """The description exceeds the size limit."""
+
+
+def describe(function: partial[Any], captured: Mapping[str, Any]) -> str | None:
+    """Return a JSON object with a call's arguments by name, and the variables that its function captures."""
+    target = getattr(function.func, "__func__", function.func)
+    code = target.__code__ if isinstance(target, FunctionType) else None
+    names = code.co_varnames[target is not function.func : code.co_argcount] if code else ()
+    labels = (*names, *(f"argument {number + 1}" for number in range(len(names), len(function.args))))
+    inputs = {**captured, **dict(zip(labels, function.args, strict=False)), **function.keywords}
+    for chars, items in _SIZES if inputs else ():
+        with suppress(Exception):  # it is too large, or another thread is changing it, or looking at it fails
+            text = msgspec.json.encode(_Shortener(chars, items).fields(inputs, 0)).decode()
+            if len(text) <= STEP_INPUT_CHARS_MAX:
+                return text
+    return '"(too large to show)"' if inputs else None
+
+
+class _Shortener:
+    """Converts a value to plain JSON. It never calls `repr`, which could reveal a secret or run for long."""
+
+    def __init__(self, chars: int, items: int) -> None:
+        self._chars, self._items, self._room = chars, items, STEP_INPUT_CHARS_MAX
+
+    def fields(self, named: Mapping[Any, Any], depth: int) -> dict[str, Any]:
+        count = len(named) if depth == 0 else self._items
+        shown = {
+            str(self._plain(name, _DEPTH_MAX)): MARK
+            if is_credential(name, value)
+            else self._plain(value, depth + 1)
+            for name, value in islice(named.items(), count)
+        }
+        return shown | ({"…": f"{len(named) - count:,} more"} if len(named) > count else {})
+
+    def _plain(self, value: Any, depth: int) -> Any:
+        self._room -= 2 + (min(len(value), self._chars) if isinstance(value, str) else 0)
+        if self._room < 0:
+            raise _TooLarge
+        if isinstance(value, (str, *_AS_TEXT)):
+            return self._text(value if type(value) is str else str(value))
+        if value is None or type(value) in (bool, int, float):
+            return value
+        if depth < _DEPTH_MAX and isinstance(value, list | tuple | set | frozenset):
+            items, half = value if isinstance(value, list | tuple) else list(value), self._items // 2
+            if len(items) > self._items:  # the first and the last of a conversation matter most
+                items = [*items[:half], f"… {len(items) - 2 * half:,} more …", *items[-half:]]
+            return [self._plain(item, depth + 1) for item in items]
+        if depth < _DEPTH_MAX and (named := _fields_of(value)) is not None:
+            return self.fields(named, depth)
+        if isinstance(value, bytes | bytearray):
+            return f"<{len(value):,} bytes>"
+        return f"<{value.__name__ if isinstance(value, type | FunctionType) else type(value).__name__}>"
+
+    def _text(self, text: str) -> str:
+        redactor, half = _redactor(), self._chars // 2
+        if len(text) > self._chars + _MARGIN_CHARS:
+            head, tail = text[: half + _MARGIN_CHARS], text[-half - _MARGIN_CHARS :]
+            parts = (
+                excerpt(head, redactor.spans(head), 0, half),
+                excerpt(tail, redactor.spans(tail), _MARGIN_CHARS, len(tail)),
+            )
+            text = f" … {len(text) - 2 * half:,} more characters … ".join(parts)
+        elif len(text) > 5:
+            text = redactor.redact(text)
+        return text.encode(errors="replace").decode()
+
+
+def _fields_of(value: Any) -> Mapping[Any, Any] | None:
+    """Return the entries of a dict, or the visible fields of a dataclass, struct or Pydantic model."""
+    if isinstance(value, dict | type):
+        return value if isinstance(value, dict) else None
+    if isinstance(value, msgspec.Struct):
+        return msgspec.structs.asdict(value)
+    if dataclasses.is_dataclass(value):
+        return {
+            field.name: getattr(value, field.name, None) for field in dataclasses.fields(value) if field.repr
+        }
+    if (declared := getattr(type(value), "__pydantic_fields__", None)) is not None:
+        return {
+            name: each
+            for name, each in value
+            if each is not None and getattr(declared.get(name), "repr", True)
+        }
+    return None
+
+
+@cache
+def _redactor() -> Redactor:
+    return Redactor(secret_variables.in_variables(os.environ))

@@ -1,0 +1,109 @@
+"""Follow tasks' streams. One thread polls the store for all readers of an app, with one request."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
+from typing import Any, Final
+
+from tessera import models
+from tessera.core.limits import SECOND_US, STREAMS_PER_REQUEST_MAX
+from tessera.core.runtime import real_runtime
+from tessera.library import Tessera
+from tessera.worker.outages import Outage
+
+POLL_SECONDS_MIN: Final = 0.015
+POLL_SECONDS_MAX: Final = 0.2
+POLL_SHARE: Final = 0.02  # of the time since the last event
+LINGER_SECONDS: Final = 1.0  # before the thread ends, once no reader waits
+
+Page = Future["models.StreamPage"]
+
+
+class Stream:
+    """The events of a task's stream, from a given place until the task has ended.
+
+    Iterate over it with `for` or `async for`. Each event is a `tessera.models.StreamEvent`.
+    """
+
+    def __init__(self, poller: Poller, task_id: str, after: str | None) -> None:
+        self._poller, self._task_id, self._after = poller, task_id, after
+
+    def __iter__(self) -> Iterator[models.StreamEvent]:
+        after, is_open = self._after, True
+        while is_open:
+            future = self._poller.next_page(self._task_id, after)
+            try:
+                page = future.result()
+            finally:
+                future.cancel()  # after Ctrl-C
+            after, is_open = page.cursor, page.ended is None
+            yield from page.events
+
+    async def __aiter__(self) -> AsyncIterator[models.StreamEvent]:
+        after, is_open = self._after, True
+        while is_open:
+            page = await asyncio.wrap_future(self._poller.next_page(self._task_id, after))
+            after, is_open = page.cursor, page.ended is None
+            for event in page.events:
+                yield event
+
+
+class Poller:
+    """Waits for the next pages of streams. It reads nothing ahead, so a slow reader costs no memory."""
+
+    def __init__(self, store: Callable[[], Tessera]) -> None:
+        self._store = store
+        self._wanted: dict[Page, dict[str, Any]] = {}
+        self._changed = threading.Condition()
+        self._thread: threading.Thread | None = None
+        self._active_us = 0
+
+    def next_page(self, task_id: str, after: str | None) -> Page:
+        """Return a future for the next page that has events or ends the stream. It may be cancelled."""
+        future: Page = Future()
+        with self._changed:
+            self._wanted[future] = {"task_id": task_id, "after": after}
+            if self._thread is None or not self._thread.is_alive():  # a fork leaves no thread
+                self._thread = threading.Thread(target=self._run, name="tessera-streams", daemon=True)
+                self._thread.start()
+            self._active_us = real_runtime().elapsed_us()
+            self._changed.notify()
+        return future
+
+    def _run(self) -> None:
+        runtime, outage = real_runtime(), Outage()
+        while wanted := self._waiting():
+            start_us = runtime.elapsed_us()
+            for first in range(0, len(wanted), STREAMS_PER_REQUEST_MAX):
+                self._poll(wanted[first : first + STREAMS_PER_REQUEST_MAX], outage)
+            idle, taken = ((runtime.elapsed_us() - at) / SECOND_US for at in (self._active_us, start_us))
+            pause = min(max(POLL_SECONDS_MIN, idle * POLL_SHARE), POLL_SECONDS_MAX)
+            runtime.sleep(POLL_SECONDS_MAX if outage.error else max(pause - taken, pause / 3))
+
+    def _waiting(self) -> list[tuple[Page, dict[str, Any]]]:
+        """Return the readers that wait. If none appears for a while, return [] to end the thread."""
+        with self._changed:
+            self._wanted = {future: place for future, place in self._wanted.items() if not future.done()}
+            if not self._changed.wait_for(lambda: self._wanted, LINGER_SECONDS):
+                self._thread = None
+            return list(self._wanted.items())
+
+    def _poll(self, wanted: list[tuple[Page, dict[str, Any]]], outage: Outage) -> None:
+        try:
+            with outage:
+                pages = self._store().streams(place for _, place in wanted).pages
+                for (future, place), page in zip(wanted, pages, strict=True):
+                    place["after"] = page.cursor
+                    if page.events or page.ended:
+                        with suppress(InvalidStateError):  # the reader has left
+                            future.set_result(page)
+        except Exception as error:  # it belongs to one of the readers
+            for each in wanted if len(wanted) > 1 else ():
+                self._poll([each], outage)
+            if len(wanted) == 1:
+                with suppress(InvalidStateError):
+                    wanted[0][0].set_exception(error)

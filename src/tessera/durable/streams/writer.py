@@ -1,0 +1,166 @@
+"""Buffer what a task's steps emit, and write it to the store in order and in batches."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from tessera.client.asynchronous import AsyncTessera
+from tessera.core import limits
+from tessera.core.errors import InvalidRequest, NotFound, TesseraError
+from tessera.worker import reports
+from tessera.worker.held_lease import HeldLease
+
+WRITE_SECONDS: Final = 0.02  # between one worker's requests, in which it collects chunks
+PART_BYTES_MAX: Final = limits.TRANSCRIPT_ENTRY_BYTES_MAX - 2  # without the brackets
+BUFFER_BYTES_MAX: Final = 4 << 20  # of one task, during an outage; later chunks leave a gap
+REQUEST_BYTES_MAX: Final = 256 << 10
+
+Append = dict[str, Any]
+
+
+@dataclass
+class _Part:
+    """Consecutive chunks of one step as JSON, or a reset if there are none."""
+
+    step: str
+    name: str
+    omitted_bytes: int
+    chunks: list[bytes] = field(default_factory=list)
+    size: int = 0
+
+    def fields(self) -> dict[str, Any]:
+        text = (b"[" + b",".join(self.chunks) + b"]").decode() if self.chunks else None
+        return {"step": self.step, "name": self.name, "chunks": text, "omitted_bytes": self.omitted_bytes}
+
+
+class StreamWriter:
+    """The stream of one run of a task. `add` is safe in any thread, and `flush` runs on the worker's loop."""
+
+    def __init__(
+        self,
+        held: HeldLease,
+        start: Callable[[Coroutine[Any, Any, None]], object],
+        prepare: Callable[[], Awaitable[None]],
+    ) -> None:
+        """`start` runs a coroutine in the background. `prepare` is awaited before each write."""
+        self._held, self._start, self._prepare = held, start, prepare
+        self._parts: deque[_Part] = deque()
+        self._unconfirmed: Append | None = None  # if it is sent again, it must have the same key
+        self._size = self._omitted = 0
+        self._is_scheduled = False
+        self._lock, self._sending = threading.Lock(), asyncio.Lock()
+
+    @property
+    def is_pending(self) -> bool:
+        """True if something is not durable yet."""
+        with self._lock:
+            return bool(self._parts or self._unconfirmed)
+
+    def add(self, step: str, name: str, chunk: bytes | None) -> None:
+        """Queue a chunk of JSON, or a reset for None."""
+        with self._lock:
+            last, size = self._parts[-1] if self._parts else None, len(chunk or b"") + 1
+            if chunk is not None and self._size + size > BUFFER_BYTES_MAX:
+                self._omitted += size
+                return
+            fits = chunk and last and last.chunks and last.step == step and last.size + size <= PART_BYTES_MAX
+            if last is None or self._omitted or not fits:
+                self._parts.append(last := _Part(step, name, self._omitted))
+            last.chunks += [chunk] if chunk else []
+            last.size, self._size, self._omitted = last.size + size, self._size + size, 0
+            was_scheduled, self._is_scheduled = self._is_scheduled, True
+        if not was_scheduled:
+            self._start(self._flush_soon())
+
+    async def flush(self) -> None:
+        """Return once everything that was queued before the call is durable, or raise `StaleLease`."""
+        async with self._sending:
+            with self._lock:
+                self._is_scheduled = False
+                if self._omitted:  # a reader must learn of the gap, although nothing follows it
+                    self._parts.append(_Part("-", "", self._omitted, [b""]))
+                self._omitted, count = 0, len(self._parts)
+            while count or self._unconfirmed:
+                count -= 0 if self._unconfirmed else self._take(count)
+                await self._prepare()
+                await self._send()
+                self._unconfirmed = None
+
+    async def _flush_soon(self) -> None:
+        with suppress(TesseraError):  # the step's outcome cannot be recorded either, which reports the error
+            await self.flush()
+
+    def _take(self, count: int) -> int:
+        """Move up to `count` parts into the next append, and return their number."""
+        with self._lock:
+            parts, size = list[_Part](), 0
+            while len(parts) < min(count, limits.TRANSCRIPT_ENTRIES_PER_APPEND_MAX) and size < PART_BYTES_MAX:
+                parts.append(self._parts.popleft())
+                size += parts[-1].size
+            self._size -= size
+            key, task_id = self._held.link.runtime.new_id("")[-12:], self._held.lease.task_id
+            self._unconfirmed = {"task_id": task_id, "key": key, "parts": [part.fields() for part in parts]}
+        return len(parts)
+
+    async def _send(self) -> None:
+        held, append = self._held, self._unconfirmed or {}
+        store = held.link.store
+        shared = _SHARED.get(store) or _SHARED.setdefault(store, _SharedRequests())
+        try:
+            if not await shared.send(store, append | {"fencing_token": held.lease.fencing_token}):
+                await held.request(lambda token: store.append_streams([append | {"fencing_token": token}]))
+        except (InvalidRequest, NotFound) as error:  # this must not cost the step its result
+            reports.log.error("%s: the store rejected a part of the stream: %s", held.lease.task_id, error)
+            self._omitted += 1
+        held.checkpoint_saved()
+
+
+class _SharedRequests:
+    """Combines the appends of all of a worker's tasks, so that their number does not limit the rate."""
+
+    def __init__(self) -> None:
+        self._waiting: deque[tuple[Append, asyncio.Future[bool]]] = deque()
+        self._task: asyncio.Task[None] | None = None
+        self._next_at = 0.0
+
+    def send(self, store: AsyncTessera, append: Append) -> asyncio.Future[bool]:
+        """Return a future that tells whether the append was stored. If not, send it alone to learn why."""
+        self._waiting.append((append, asyncio.get_running_loop().create_future()))
+        if self._task is None:
+            self._task = asyncio.Task(self._run(store))  # not through the application's task factory
+        return self._waiting[-1][1]
+
+    async def _run(self, store: AsyncTessera) -> None:
+        clock = asyncio.get_running_loop().time
+        try:
+            while self._waiting:
+                await asyncio.sleep(self._next_at - clock())
+                self._next_at, batch, size = (
+                    clock() + WRITE_SECONDS,
+                    list[tuple[Append, asyncio.Future[bool]]](),
+                    0,
+                )
+                while (
+                    self._waiting and len(batch) < limits.STREAMS_PER_REQUEST_MAX and size < REQUEST_BYTES_MAX
+                ):
+                    batch.append(self._waiting.popleft())
+                    size += sum(len(part["chunks"] or "") for part in batch[-1][0]["parts"])
+                is_stored = False
+                try:
+                    with suppress(TesseraError):
+                        is_stored = bool(await store.append_streams([append for append, _ in batch]))
+                finally:
+                    for future in (future for _, future in batch if not future.done()):
+                        future.set_result(is_stored)
+        finally:
+            self._task = None
+
+
+_SHARED: Final[WeakKeyDictionary[AsyncTessera, _SharedRequests]] = WeakKeyDictionary()

@@ -1,0 +1,46 @@
+"""The `start_step` operation, which checks a workflow's budget and a provider's limits before a step."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from tessera.access.grants import Caller
+from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
+from tessera.limits import budgets
+from tessera.limits.permits import Permits
+from tessera.queue import leases, tasks, transitions
+from tessera.steps.models import StartStep, StepAdmission
+from tessera.storage.port import Transaction
+
+
+def start_step(tx: Transaction, runtime: Runtime, caller: Caller, request: StartStep) -> StepAdmission:
+    """Ask whether a step of a leased task may start, and count it against the limits on its resources.
+
+    If the workflow's budget is spent, one question asks a person for more. The task can wait for the answer
+    with `update_waits`. Repeating a request with the same `permit` counts the step only once.
+    """
+    if request.uses and request.permit is None:
+        raise InvalidRequest("permit: a step that uses resources needs a name for its permit")
+    task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    gets_budget = task.budget is None and (request.budget_usd or request.budget_tokens)
+    shortage = budgets.Shortage(tx, task)
+    needs_permits = request.permit is not None and request.uses and not shortage.is_spent
+    permits = Permits(tx, task, str(request.permit), request.uses) if needs_permits else None
+    runtime.reach("start_step.read")
+
+    if gets_budget:
+        amounts = dict(budget_usd=request.budget_usd, budget_tokens=request.budget_tokens)
+        budget = SimpleNamespace(budget=runtime.new_id("b_"), task_id=task.task_id, **amounts)
+        tasks.save(tx, transitions.revised(task))
+        tx.save("insert_budget", budget)
+        tx.save("join_budget", budget)
+    if shortage.is_spent:
+        shortage.ask(tx, runtime.new_id("q_"))
+    if permits is not None:
+        permits.write(tx)
+    runtime.reach("start_step.written")
+    wait_seconds = permits.wait_seconds if permits else None
+    return StepAdmission(
+        not shortage.is_spent and wait_seconds is None, shortage.is_spent, wait_seconds or None
+    )

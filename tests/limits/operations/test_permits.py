@@ -1,0 +1,32 @@
+"""Shared limits count the steps that ask for a permit."""
+
+
+def start(harness, permit, task_id="t"):
+    return harness.store.start_step(task_id, 1, uses=["llm"], permit=permit)
+
+
+def test_requests_per_minute_count_each_step_once(harness, lease):
+    harness.store.define_shared_limit("llm", per_minute=3)
+
+    assert [start(harness, name).may_start for name in "abacd"] == [True, True, True, True, False]
+    assert 59 < start(harness, "d").wait_seconds <= 60
+    harness.world.pass_seconds(61)
+    harness.leased(task_id="later")
+    assert start(harness, "d", "later").may_start
+
+
+def test_a_permit_ends_with_its_lease(harness, lease):
+    harness.store.define_shared_limit("llm", at_once=1)
+    harness.leased(task_id="other")
+
+    assert start(harness, "a").may_start
+    assert not start(harness, "b", "other").may_start
+    harness.store.release("t", 1)
+    assert start(harness, "b", "other").may_start
+
+
+def test_steps_and_tasks_are_counted_separately(harness):
+    harness.store.define_shared_limit("llm", at_once=1)
+    harness.leased(task_id="t", uses=["llm"])
+
+    assert start(harness, "a").may_start

@@ -1,0 +1,20 @@
+"""Read a task's stream as a client would."""
+
+
+def events_of(store, task_id, after=None):
+    """Return the events that are stored now."""
+    events = []
+    while (page := store.stream(task_id, after)).cursor != after:
+        events, after = events + page.events, page.cursor
+    return events
+
+
+def shown(events):
+    """Return the text that remains after the resets."""
+    steps = {}
+    for event in events:
+        if event.type == "chunk":
+            steps[event.step] = steps.get(event.step, "") + event.data
+        elif event.type == "reset":
+            steps = {step: text for step, text in steps.items() if event.step not in (None, step)}
+    return "".join(steps.values())
