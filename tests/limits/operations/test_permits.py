@@ -10,7 +10,7 @@ def test_requests_per_minute_count_each_step_once(harness, lease):
 
     assert [start(harness, name).may_start for name in "abacd"] == [True, True, True, True, False]
     assert 59 < start(harness, "d").wait_seconds <= 60
-    harness.store.cancel("t")
+    harness.store.cancel("t", "done with it")
     harness.world.pass_seconds(61)
     harness.leased(task_id="later")
     assert start(harness, "d", "later").may_start
