@@ -1,0 +1,1 @@
+"""A chat application with streamed replies, a tool that needs approval, and a budget."""
