@@ -12,7 +12,7 @@ from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import OVERVIEW_CHARS_MAX
 from tessera.core.runtime import Runtime
-from tessera.core.states import LEASED, STATES, WAIT_REASONS
+from tessera.core.states import LEASED, STATES
 from tessera.core.timestamps import rfc3339
 from tessera.handover.models import ListOverview, Overview, TaskLine
 from tessera.handover.rows import OverviewRow
@@ -23,6 +23,7 @@ from tessera.queue.models import Handover, Progress, TaskRef
 from tessera.queue.rows import TaskRow
 from tessera.recall.plain_text import line
 from tessera.storage.port import Transaction
+from tessera.waits.reasons import wait_reasons
 
 
 def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Handover:
@@ -49,10 +50,12 @@ def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOve
     serials = json_text([task.serial for task in page])
     details: dict[int, OverviewRow] = {row.serial: row for row in tx.all("overview_of", serials=serials)}
     titles = task_handover.titles_of(tx, [task.serial for task in page if tasks.shows_brief(caller, task)])
-    successor_ids = successors(tx, page)
+    successor_ids, reasons = successors(tx, page), wait_reasons(tx, page)
     lines = [
         replace(
-            _summary(tx, task, details[task.serial], titles.get(task.serial) or task.kind),
+            _summary(
+                tx, task, details[task.serial], titles.get(task.serial) or task.kind, reasons.get(task.serial)
+            ),
             requeued_as=successor_ids.get(task.serial),
         )
         for task in page
@@ -60,7 +63,9 @@ def overview(tx: Transaction, runtime: Runtime, caller: Caller, request: ListOve
     return Overview(lines, page[-1].task_id if len(page) < len(rows) else None)
 
 
-def _summary(tx: Transaction, task: TaskRow, details: OverviewRow, title: str) -> TaskLine:
+def _summary(
+    tx: Transaction, task: TaskRow, details: OverviewRow, title: str, wait_reason: str | None
+) -> TaskLine:
     progress = None
     if details.told_at is not None and details.fencing_token == task.fencing_token:
         progress = Progress(details.line, details.fraction, rfc3339(details.told_at), task.fencing_token)
@@ -71,7 +76,7 @@ def _summary(tx: Transaction, task: TaskRow, details: OverviewRow, title: str) -
         kind=task.kind,
         title=title,
         state=STATES[task.state],
-        wait_reason=None if task.wait_reason is None else WAIT_REASONS[task.wait_reason],
+        wait_reason=wait_reason,
         worker=task.worker or details.last_worker,
         since=rfc3339(since),
         progress=progress,

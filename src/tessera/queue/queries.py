@@ -42,6 +42,7 @@ from tessera.queue.models import (
 )
 from tessera.queue.rows import BacklogRow, CountsRow, EventRow, HealthRow, QueueRow, StoredResultRow, TaskRow
 from tessera.storage.port import Transaction
+from tessera.waits.reasons import wait_reasons
 
 
 def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Queues:
@@ -64,7 +65,8 @@ def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) ->
     if request.follow:
         row = lineages.current(tx, row)
         grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
-    view = task_rows.view(tx, caller, row)
+    reasons = wait_reasons(tx, [row])
+    view = replace(task_rows.view(tx, caller, row), wait_reason=reasons.get(row.serial))
     if request.original and task_rows.shows_brief(caller, row):
         return replace(view, brief=briefs.before_edits(tx, row) or view.brief)
     return view
@@ -77,9 +79,9 @@ def tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTasks)
     """
     rows = page_of_tasks(tx, caller, request)
     page: list[TaskView] = []
-    size = 0
+    size, reasons = 0, wait_reasons(tx, rows)
     for row in rows[: request.limit]:
-        page.append(task_rows.view(tx, caller, row))
+        page.append(replace(task_rows.view(tx, caller, row), wait_reason=reasons.get(row.serial)))
         size += len(bytes(page[-1].brief))
         if size > PAGE_BRIEFS_BYTES_MAX:
             break

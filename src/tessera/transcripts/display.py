@@ -57,6 +57,11 @@ class Layout:
         return Block(entry, _readable(entry), about, continues)
 
 
+def is_shown(entry: TranscriptEntry) -> bool:
+    """Return False for the entries that store a task's stream, which `tessera stream` prints instead."""
+    return entry.kind not in ("chunk", "reset")
+
+
 def omission(size: int) -> str:
     """Return the placeholder line for omitted text, such as "[1,024 bytes omitted]"."""
     return f"[{size:,} bytes omitted]"

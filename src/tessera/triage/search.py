@@ -15,7 +15,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import FAILURES_SCANNED_MAX, INTEGER_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
-from tessera.core.states import DONE, LEASED, STATES, WAIT_REASONS
+from tessera.core.states import DONE, LEASED, STATES
 from tessera.core.timestamps import rfc3339, rfc3339_or_none
 from tessera.handover.rows import OverviewRow
 from tessera.lineage.lineages import Lineages, successors
@@ -35,6 +35,7 @@ from tessera.triage.models import (
     TaskCount,
 )
 from tessera.triage.rows import DeadTask
+from tessera.waits.reasons import wait_reasons
 
 OUTPUT_BYTES_MAX: Final = 16 << 10  # of each output in a page
 _CHILDREN_CHUNK: Final = 200  # tasks whose parents are read together
@@ -202,6 +203,7 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
     held = {row.serial: row.fencing_token for row in rows if row.state == LEASED}
     overview = overview_rows(tx, [row for row in rows if row.serial in held])
     current = {serial: entry for serial, entry in overview.items() if entry.fencing_token == held[serial]}
+    reasons = wait_reasons(tx, rows)
     return [
         FoundTask(
             task_id=row.task_id,
@@ -211,7 +213,7 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
             effect_class=EFFECT_CLASSES[row.effect],
             priority=row.priority,
             state=STATES[row.state],
-            wait_reason=None if row.wait_reason is None else WAIT_REASONS[row.wait_reason],
+            wait_reason=reasons.get(row.serial),
             attempts=row.attempts,
             failures=row.failures,
             worker=worker_of.get(row.serial),

@@ -15,13 +15,15 @@ from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
-from tessera.core.states import INPUT, STATES, WAITING
+from tessera.core.states import INPUT, READY, STATES, WAITING
 from tessera.lineage.lineages import Lineages
 from tessera.lineage.rows import Link
 from tessera.queue import tasks
 from tessera.queue.models import TaskRef
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
+from tessera.waits import suspensions
+from tessera.waits.reasons import wait_reasons
 from tessera.workflows.rows import MemberRow
 
 MEMBERS_MAX: Final = 12_000
@@ -143,12 +145,14 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
 
     A requeued task and its replacements share one `Member`, which has their combined cost.
     """
+    suspended = suspensions.suspended(tx, (row.serial for row in rows if row.state == READY))
+    waiting = wait_reasons(tx, list(tasks.numbered(tx, suspended).values())) if suspended else {}
     by_serial = {
         row.serial: Member(
             row.serial,
             row.task_id,
             row.kind,
-            "parked" if row.question_id else state_of(row),
+            "parked" if row.question_id else "waiting" if row.serial in waiting else state_of(row),
             row.created_at,
             row.updated_at,
             row.created_at,

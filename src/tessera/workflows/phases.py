@@ -23,7 +23,7 @@ _EXPECTED: Final = {
     "ready": ("queued", "backoff", "sleep"),
     "leased": ("attempt",),
     "parked": ("input",),
-    "waiting": ("children", "queued"),
+    "waiting": ("children", "queued", "sleep"),
 }
 _ENDS_WAIT: Final = {"dependencies_met": "dependencies", "parent_ready": "children"}
 

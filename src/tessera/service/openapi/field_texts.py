@@ -274,7 +274,9 @@ FIELDS: Final[dict[str, FieldDoc]] = {
     "value": FieldDoc({"text": "remember this"}, "The record's content, as any JSON up to 1 MiB."),
     "version": FieldDoc(1, "The version number, starting at 1. Reads default to the latest version."),
     "wait": FieldDoc(0, "The maximum number of seconds to wait (long polling)."),
-    "wait_reason": FieldDoc(None, "The reason that the task is in the `waiting` state."),
+    "wait_reason": FieldDoc(
+        None, "What a `waiting` task waits for, or `messages` or `budget` for a delayed `ready` task."
+    ),
     "wait_seconds": FieldDoc(20),
     "weight": FieldDoc(1, "The queue's relative share when a claim names several queues."),
     "what": FieldDoc("tasks", "The type of data."),
