@@ -76,6 +76,10 @@ class Machine:
         self._up.terminate()
         until(lambda: not self.processes(), "the machine's processes to exit")
 
+    def has_shared_its_work(self) -> bool:
+        """Return True unless a finished commit exists only on this machine."""
+        return not any(self.home.glob("state/tessera/repositories/*/private-work/[0-9a-f]*"))
+
     def head(self) -> str:
         """Return the commit of the local `main`."""
         return subprocess.check_output(["git", "rev-parse", "main"], cwd=self.path, text=True).strip()
@@ -170,6 +174,8 @@ def test_every_task_reaches_the_remote_exactly_once(
             time.sleep(chance.uniform(0, 1))  # the random instant is what is tested
             chance.choice(machines).kill(chance.choice(VICTIMS), chance)
         if seed % 2 == 0:
+            machines[-1].start()
+            until(machines[-1].has_shared_its_work, "the work from before the machines met to be shared")
             machines.pop().close()
         for machine in machines:
             machine.start()

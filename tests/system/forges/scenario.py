@@ -26,6 +26,7 @@ from tests.system.forges import work
 from tests.system.forges.work import COLOURS, GREETING, LIMIT, MANUAL, PARSER, TITLES
 
 POLL_SECONDS = 4
+BLOCKED = "This task is blocked:"  # a lost response to git can cause this notice
 ROUNDS = {GREETING: 2, LIMIT: 2, COLOURS: 2, MANUAL: 1, PARSER: 1}
 _SETTINGS = """\
 [[agents]]
@@ -191,10 +192,11 @@ class Scenario:
             assert pull["merged_at"]
             assert (pull["title"], pull["user"]["login"]) == (TITLES[issue], "bot")
             assert "Made the change." in pull["body"]
-            (status,) = self._bot_comments(issue)
+            (status,) = (comment for comment in self._bot_comments(issue) if BLOCKED not in comment)
             assert commit[:7] in status
             comments = self._bot_comments(pull["number"])
-            assert len(set(comments)) == len(comments) <= ROUNDS[issue] - 1, comments
+            assert len(set(comments)) == len(comments), comments
+            assert sum(BLOCKED not in comment for comment in comments) <= ROUNDS[issue] - 1, comments
             self.home.run("tessera", "verify", commit)
             places[issue] = history.index(commit)
         assert places[PARSER] < places[MANUAL]
