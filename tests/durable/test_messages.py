@@ -53,7 +53,7 @@ def test_a_timeout_takes_no_message_and_is_replayed(pipeline):
             return ["late", context.receive(timeout=0)]
 
     pipeline.start(flow)
-    pipeline.run(31)
+    pipeline.world.pass_seconds(31)
     pipeline.handle.send("hello")
     pipeline.finish()
 
@@ -90,6 +90,24 @@ def test_the_loser_of_a_race_leaves_its_message(pipeline, is_early):
     pipeline.finish()
 
     assert pipeline.result == ["L", "R"]
+
+
+def test_a_message_that_a_failed_attempt_received_is_not_lost(pipeline):
+    def flow(context):
+        try:
+            context.step("a", pipeline.effect, "a")
+        except ConnectionError:
+            context.receive()
+            raise
+        return [context.receive(), context.receive(timeout=5)]
+
+    pipeline.failures["a"] = 1
+    pipeline.enqueue(flow)
+    for value in "xy":
+        pipeline.handle.send(value)
+    pipeline.finish()
+
+    assert pipeline.result == ["x", "y"]
 
 
 def test_concurrent_calls_get_different_messages(pipeline):

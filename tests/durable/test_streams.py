@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 import pytest
 
+import tessera.worker
+from tessera.core import limits
 from tessera.durable import emit
 from tessera.durable.streams import writer
 from tessera.errors import InvalidRequest
@@ -173,6 +175,23 @@ def test_only_a_step_can_emit(pipeline):
         context.emit("again and again")
 
     assert "must be called inside a step" in pipeline.start(flow).last_error
+
+
+def test_a_long_stream_keeps_its_beginning_and_its_end(pipeline, monkeypatch):
+    def flow(context):
+        for number in range(100):
+            context.step("say", context.emit, f"{number:060000}")
+        raise tessera.worker.Failed("the traceback is in the same transcript", retry=False)
+
+    monkeypatch.setattr(limits, "STREAM_HEAD_BYTES", 3 << 20)
+    pipeline.start(flow)
+
+    numbers = [
+        int(event.data[-3:]) if event.type == "chunk" else event.type for event in pipeline.handle.stream()
+    ]
+    assert numbers[:53] == [*range(52), "gap"]
+    assert numbers[53:] == list(range(numbers[53], 100))
+    assert 60 < numbers[53] < 85
 
 
 def test_a_full_buffer_leaves_a_gap(pipeline, monkeypatch):

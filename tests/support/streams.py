@@ -9,7 +9,7 @@ def events_of(store, task_id, after=None):
     return events
 
 
-def shown(events):
+def shown(events, separator=""):
     """Return the text that remains after the resets."""
     steps = {}
     for event in events:
@@ -17,4 +17,4 @@ def shown(events):
             steps[event.step] = steps.get(event.step, "") + event.data
         elif event.type == "reset":
             steps = {step: text for step, text in steps.items() if event.step not in (None, step)}
-    return "".join(steps.values())
+    return separator.join(steps.values())

@@ -309,6 +309,7 @@ TRANSCRIPT_ENTRIES_PER_APPEND_MAX: Final = 100
 TRANSCRIPT_OMITTED_BYTES_MAX: Final = 2**44  # before one entry
 TRANSCRIPT_HEAD_BYTES: Final = 1 << 20  # kept from the beginning of an attempt
 TRANSCRIPT_TAIL_BYTES: Final = 1 << 20  # kept from its end
+STREAM_HEAD_BYTES: Final = 16 << 20  # kept from the beginning of its stream: about 20 minutes of tokens
 TRANSCRIPT_ENTRY_OVERHEAD_BYTES: Final = 256  # counted for each entry, which also limits their number
 TRANSCRIPT_PAGE_BYTES_MAX: Final = 512 << 10
 STREAMS_PER_REQUEST_MAX: Final = 200

@@ -119,9 +119,8 @@ class Handle(Generic[R]):
         refuse_in_task(
             "send a message inside a step, with key=context.idempotency_key: each replay would send it again"
         )
-        key = (
-            self._task.app._connection.runtime.new_id("m_") if key is None else key
-        )  # for the client's retries
+        if key is None:  # the client can then repeat the request safely
+            key = self._task.app._connection.runtime.new_id("m_")
         self._task.app.store.send_message(self._task_id, plain_json(value), mailbox=mailbox, key=key)
 
     async def send_async(self, value: Any, *, mailbox: str = DEFAULT_MAILBOX, key: str | None = None) -> None:

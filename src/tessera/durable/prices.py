@@ -21,9 +21,8 @@ def usd(model: str, **tokens: int) -> float | None:
     """
     from genai_prices import Usage, calc_price
 
-    for name in dict.fromkeys(
-        (model, model.rpartition("/")[2], model.partition(":")[2])
-    ):  # or a prefixed name
+    # Routers and frameworks put the provider before the name.
+    for name in dict.fromkeys((model, model.rpartition("/")[2], model.partition(":")[2])):
         with suppress(Exception):  # an unknown model or inconsistent counts must not discard a step's result
             return float(calc_price(Usage(**tokens), name).total_price)
     return None

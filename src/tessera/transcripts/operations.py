@@ -58,7 +58,7 @@ def append_transcript(
     rows = rows_after(tx, task, end, [Text(*astuple(entry)) for entry in new])
     runtime.reach("append_transcript.read")
 
-    write(tx, rows)
+    write(tx, rows, rows)
     runtime.reach("append_transcript.written")
     return TranscriptAppended(task.attempts, end.number + len(rows))
 
@@ -95,14 +95,14 @@ def rows_after(
     return rows
 
 
-def write(tx: Transaction, rows: Sequence[TranscriptRow]) -> None:
-    """Store entries, and delete those in the middle of an attempt that has become too long."""
+def write(tx: Transaction, rows: Sequence[TranscriptRow], trim_after: Sequence[TranscriptRow]) -> None:
+    """Store entries. If an attempt is too long at one of `trim_after`, delete the entries in its middle."""
     if rows:
         tx.save_all("insert_transcript_entry", rows)
     head, tail = limits.TRANSCRIPT_HEAD_BYTES, limits.TRANSCRIPT_TAIL_BYTES
-    for last in {row.serial: row for row in rows if row.used - tail > head}.values():
-        middle = SimpleNamespace(serial=last.serial, attempt=last.attempt, head=head, tail=last.used - tail)
-        tx.save_any("trim_transcript", [middle])
+    for last in {row.serial: row for row in trim_after if row.used - tail > head}.values():
+        kept = {"head": head, "stream_head": limits.STREAM_HEAD_BYTES, "tail": last.used - tail}
+        tx.save_any("trim_transcript", [SimpleNamespace(serial=last.serial, attempt=last.attempt, **kept)])
 
 
 def transcript(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadTranscript) -> Transcript:

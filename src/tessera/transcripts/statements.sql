@@ -11,8 +11,9 @@ insert into transcripts (serial, position, size, attempt, number, used, at, exit
 values (:serial, :position, :size, :attempt, :number, :used, :at, :exit_code, :kind, :label, :text);
 
 -- name: trim_transcript
--- Delete the entries between the beginning and the end of an attempt.
-delete from transcripts where serial = :serial and attempt = :attempt and used > :head and used <= :tail;
+-- Delete the entries between the beginning and the end of an attempt. The beginning of a stream is longer.
+delete from transcripts where serial = :serial and attempt = :attempt and used > :head and used <= :tail
+  and (used > :stream_head or kind not in ('chunk', 'reset'));
 
 -- name: transcript_sizes
 -- row: TranscriptSize

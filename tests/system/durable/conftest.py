@@ -12,6 +12,7 @@ import pytest
 
 import tessera
 from tessera.testing import serving
+from tests.system.cloudflare.databases import Databases
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 EVERYWHERE = ["file", "http", pytest.param("postgres", marks=pytest.mark.external)]
@@ -38,6 +39,8 @@ def deployment(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deplo
     """A new store. Over HTTP, the app's key has no admin permission."""
     url = request.getfixturevalue("store_dsn") if request.param == "postgres" else str(tmp_path / "store.db")
     with ExitStack() as stack:
+        if request.param == "d1":
+            url = stack.enter_context(Databases()).urls[0]
         owner_url, owner, key = url, stack.enter_context(tessera.open(url)), None
         if request.param == "http":
             url, key = stack.enter_context(serving(url)).url, owner.issue_key().key

@@ -101,7 +101,7 @@ class Live:
     def _record_ended(self) -> None:
         for wait in sorted(self._ended, key=lambda wait: wait.ended_us or wait.until_us or 0):
             if wait.kind == "message" and self.inbox:
-                continue  # an earlier entry may cancel the call, and the message must stay in its mailbox
+                break  # an earlier entry may cancel the call, and the message must stay in its mailbox
             self.disarm(wait)
             if isinstance(wait, Timer) and not wait.is_recorded:
                 self.inbox.append((wait, None))

@@ -117,8 +117,13 @@ class Receive(Wait):
         super().__init__("message", "receive", Inputs.of_data(mailbox))
         self.mailbox, self.hint, self.seconds = mailbox, hint, timeout
 
-    def offer(self, message: models.WaitMessage) -> None:
-        """Make a message the wait's outcome. It leaves the mailbox only when that outcome is recorded."""
+    def offer(self, message: models.WaitMessage) -> bool:
+        """Make a message the wait's outcome, unless it came too late. Return True if it did not.
+
+        The message leaves the mailbox only when that outcome is recorded.
+        """
+        if self.until_us is not None and instant_us(message.sent_at) > self.until_us:
+            return False
         event: type[events.Received | events.Refused] = events.Received
         try:
             values.from_json(message.value, self.hint)
@@ -126,6 +131,7 @@ class Receive(Wait):
             event = events.Refused
         self.outcome = event(self.identity, mailbox=self.mailbox, number=message.number), message.value
         self.ended_us = instant_us(message.sent_at)
+        return True
 
 
 class Children(Wait):

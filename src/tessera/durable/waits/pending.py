@@ -100,8 +100,7 @@ class PendingWaits:
         for message in news.messages:
             if message.number <= self._execution.history.received.get(message.mailbox, 0):
                 self.is_stale = True  # it was received during the request
-            elif receiver := receivers.get(message.mailbox):
-                receiver.offer(message)
+            elif (receiver := receivers.get(message.mailbox)) and receiver.offer(message):
                 ended.append(receiver)
         self._has_news |= bool(ended)
         return ended

@@ -10,6 +10,7 @@ from typing import Any
 import tessera
 from tessera.testing import World
 from tessera.worker import Report, Worker
+from tests.support.streams import events_of, shown
 from tests.system.durable.differential.effects import Effect, EffectLog, Outside
 from tests.system.durable.differential.loops import TICK_SECONDS, VirtualLoop
 from tests.system.durable.differential.programs import Program
@@ -103,7 +104,7 @@ class DurableRun:
         raise error
 
     def _run_worker(self) -> None:
-        self._outside = Outside(self.log)
+        self._outside = Outside(self.log, self._program.is_application)
         lifetime = self._random.randrange(50) if self._crashes_left > 0 else math.inf
         transport = MortalTransport(self._store, self._outside, lifetime)
         module = self._program.load(self._version, self._outside)
@@ -112,7 +113,11 @@ class DurableRun:
         main = app.task(module.main, rerun_changed=self._program.change == "rerun")
         worker = app.worker(parallel=64, poll_seconds=0.7, grace_seconds=5, listener=self)
         if not self._version:
-            main.options(task_id=TASK).enqueue()
+            budget = (
+                {"budget_tokens": self._random.choice([2, 5, 1000])} if self._program.is_application else {}
+            )
+            main.options(task_id=TASK, **budget).enqueue()
+            self._store.define_shared_limit("provider", at_once=1000)
         transport.is_mortal = True
         loop = VirtualLoop(self._world, Random(self._random.random()))
         try:
@@ -152,6 +157,7 @@ class DurableRun:
         while before != (before := (len(self.log.lines), len(self.log.trace))):
             assert self._runs < RUNS_MAX, "endless replays"
             await asyncio.sleep(QUIET_SECONDS)
+            self._allow_more()
         while loop.requests_in_flight:
             assert self._runs < RUNS_MAX, "endless replays"
             await asyncio.sleep(0.01)
@@ -164,6 +170,9 @@ class DurableRun:
         self._store.reap()
         for question_id, effect in self._asked.items():
             if effect.start.tick + effect.request.ticks == self.log.tick:
+                if question_id.startswith("message") and not self._has_ended():
+                    self._store.send_message(TASK, {"text": effect.text}, mailbox=question_id)
+                    self.log.end(effect, "done")
                 unanswered = self._store.questions(TASK, open=True).questions
                 if any(each.question_id == question_id and not each.timed_out for each in unanswered):
                     self._store.answer(question_id, {"text": effect.text})
@@ -171,8 +180,33 @@ class DurableRun:
 
     def _find_questions(self) -> None:
         for question in self._store.questions(TASK).questions if self.log.questions else ():
-            if question.question_id not in self._asked:
+            if question.question_id not in self._asked and question.question in self.log.questions:
                 self._asked[question.question_id] = self.log.start(self.log.questions[question.question])
+        for label, request in self.log.questions.items():
+            if label.startswith("message") and label not in self._asked:
+                self._asked[label] = self.log.start(request)
+
+    def _allow_more(self) -> None:
+        """Raise a spent budget. The pause delays events and ends runs, as a crash does."""
+        questions = self._store.questions(open=True).questions if self._program.is_application else []
+        asked = [each for each in questions if each.question.startswith("This workflow has spent")]
+        assert len(asked) <= 1, "two questions about one budget"
+        for question in asked:
+            self._store.answer(question.question_id, "allow")
+            self.log.last_retry = self.log.write("the budget is raised").position
+            self._first_crash = min(self._first_crash, self.log.tick)
+
+    def stream_fault(self) -> str | None:
+        """Check that a reader sees one whole execution of each step whose result was used, and no more."""
+        texts = shown(events_of(self._store, TASK), "\n").split()
+        steps = {
+            label: each for label, each in self.log.effects.items() if label.startswith(("step", "item"))
+        }
+        whole = {f"{each.text}." for effects in steps.values() for each in effects if each.state == "done"}
+        used = {f"{effects[-1].text}." for effects in steps.values() if effects[-1].is_received}
+        labels = [text.partition("(")[0] for text in texts]
+        is_right = used <= set(texts) <= whole and len(set(labels)) == len(labels)
+        return None if is_right else f"the stream shows {texts}"
 
     def _crash(self, how: str) -> None:
         self.log.last_retry = self.log.write(f"the worker {how}").position

@@ -10,7 +10,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from tessera.durable import idempotency_key
+from tessera.durable import emit, idempotency_key, record_cost
 from tests.system.durable.differential.loops import ticks
 
 
@@ -138,8 +138,8 @@ class EffectLog:
 class Outside:
     """The outside world as one worker process reaches it, until that process dies."""
 
-    def __init__(self, log: EffectLog) -> None:
-        self._log = log
+    def __init__(self, log: EffectLog, is_application: bool) -> None:
+        self._log, self._is_application = log, is_application
         self._started: list[Effect] = []
         self.is_alive = True
         self.has_run = False  # under the current lease
@@ -180,6 +180,9 @@ class Outside:
             raise asyncio.CancelledError
         effect, state = self._log.start(request, idempotency_key()), "cancelled"
         self._started.append(effect)
+        if self._is_application:
+            record_cost(input_tokens=1)
+            emit(effect.text)
         try:
             if request.ticks:
                 await asyncio.sleep(ticks(request.ticks))
@@ -189,4 +192,6 @@ class Outside:
                 self._log.end(effect, state)
         if state == "failed":
             raise ConnectionError(f"{effect.text} failed")
+        if self._is_application:
+            emit(".")
         return effect.text

@@ -15,7 +15,7 @@ from random import Random
 from types import ModuleType
 from typing import Any
 
-from tessera.durable import ApprovalTimeout
+from tessera.durable import ApprovalTimeout, MessageTimeout
 from tests.system.durable.differential.durable_run import DurableRun
 from tests.system.durable.differential.effects import Effect, Trace
 from tests.system.durable.differential.loops import TICK_SECONDS, SeededLoop
@@ -42,6 +42,15 @@ class PlainContext:
 
     async def step(self, name: str, function: Any, *args: Any, **kwargs: Any) -> Any:
         return await function(*args, **kwargs)
+
+    def options(self, uses: str) -> PlainContext:
+        return self
+
+    async def receive(self, message_type: Any, mailbox: Any, timeout: float | None) -> Any:
+        try:
+            return await self.approval(mailbox, message_type, timeout)
+        except ApprovalTimeout as error:
+            raise MessageTimeout(str(error)) from None
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -75,7 +84,7 @@ class PlainRun(SeededLoop):
         self._events: list[Event] = []
         self._tick = 0
         self._position = 0  # in the durable run's log, of the latest outcome that was delivered here
-        self._unexplained = set(self._log.effects)
+        self._unexplained = {label for label in self._log.effects if not label.startswith("message")}
         self._has_returned = False
         self.mismatch = ""
         module.outside = self
@@ -142,6 +151,7 @@ class PlainRun(SeededLoop):
             # A child learns of its cancellation at its next heartbeat.
             if (
                 last
+                and not label.startswith("message")  # the sender does not know
                 and self._is_punctual(self._tick)
                 and last.end.tick > self._tick + label.startswith("child")
             ):
@@ -153,13 +163,16 @@ class PlainRun(SeededLoop):
                 )
                 await stopped
             raise
-        self._position = max(self._position, last.end.position)
+        first = next(each for each in effects if each.state == "failed") if last.state == "failed" else last
+        self._position = max(self._position, first.end.position)
         if last.state == "failed":
             raise ConnectionError(f"{last.text} failed")
         return last.text
 
     def _check_start(self, request: Any, effects: list[Effect]) -> None:
         self._unexplained.discard(request.label)
+        if request.label.startswith("message"):  # waiting for one has no effect
+            return
         if any(effect.request.input != request.input for effect in effects):
             self._differ(f"passes {request.input!r} to {request.label}")
         if effects and effects[0].start.position < self._position:

@@ -15,6 +15,7 @@ MODULE = "generated_program"
 DEPTH_MAX = 3
 # What deployments change. "rerun" edits the prompt of a task that is declared with `rerun_changed`.
 CHANGES = {"nothing": 3, "harmless": 4, "order": 1, "prompt": 1, "rerun": 1}
+APPLICATIONS = 10_000  # from this seed on, programs also use messages, streams, a budget and a limit
 Lines = list[str]
 
 PREAMBLE = """\
@@ -22,7 +23,7 @@ import asyncio
 from contextvars import ContextVar
 from dataclasses import dataclass
 
-from tessera.durable import ApprovalTimeout
+from tessera.durable import ApprovalTimeout, MessageTimeout
 from tessera.errors import TaskFailed
 from tests.system.durable.differential.effects import Trace
 from tests.system.durable.differential.loops import ticks
@@ -73,8 +74,8 @@ def indent(lines: Lines) -> Lines:
 class Generator:
     """Writes statements. Each call has a unique label, and `v` is a digest of what its branch has seen."""
 
-    def __init__(self, random: Random, change: str) -> None:
-        self._random, self._change = random, change
+    def __init__(self, random: Random, change: str, is_application: bool) -> None:
+        self._random, self._change, self._is_application = random, change, is_application
         self._numbers = count(1)
         self._calls_left = random.randint(2, 10)
         self._depth = 0
@@ -88,12 +89,15 @@ class Generator:
         if self._random.random() < 0.7:  # a final wait replays everything
             body += self._random.choice([self.sleep, self.approval])()
         guarded = ["try:", *indent([*body, "return v"]), "finally:", "    trace.end()"]
-        return ["async def main(context):", *indent(['trace, v = Trace(outside), ""', *guarded])]
+        limited = ['context = context.options(uses="provider")'] if self._is_application else []
+        return ["async def main(context):", *indent([*limited, 'trace, v = Trace(outside), ""', *guarded])]
 
     def block(self) -> Lines:
         weights = {self.step: 8, self.sleep: 2, self.approval: 2, self.call: 2, self.map: 0.5}
         weights[self.each_item] = 5 if self._change == "order" else 0.3
         weights[self.review] = 4 if self._change in ("prompt", "rerun") else 0.3
+        if self._is_application:
+            weights[self.message] = 4
         if self._depth < DEPTH_MAX and self._calls_left > 0:
             compound = {self.loop: 1, self.condition: 1, self.gather: 3, self.group: 2, self.race: 3}
             compound |= {self.timeout: 2, self.shielded: 1, self.as_completed: 1, self.attempt: 5}
@@ -141,6 +145,18 @@ class Generator:
             *indent([ask]),
             "except ApprovalTimeout:",
             *indent([self._note('"expired"')]),
+        ]
+
+    def message(self) -> Lines:
+        request = self._request("message", '""')
+        timeout = self._random.choice([None, None, self._delay()])
+        receive = self._receive(f"context.receive(Reply, mailbox=outside.question(r), timeout={timeout})")
+        return [
+            f"r = {request}",
+            "try:",
+            *indent([receive]),
+            "except MessageTimeout:",
+            *indent([self._note('"silent"')]),
         ]
 
     def call(self) -> Lines:
@@ -259,8 +275,10 @@ class Generator:
         input = input or self._random.choice(
             ["v", "v", '""', "v" if self._change == "rerun" else "trace.digest()"]
         )
-        duration = self._random.choice([1, 2, 4] if kind in ("child", "question") else [0, 0, 1, 2, 3])
-        fails = kind != "question" and self._random.random() < self._failure_rate
+        duration = self._random.choice(
+            [1, 2, 4] if kind in ("child", "question", "message") else [0, 0, 1, 2, 3]
+        )
+        fails = kind not in ("question", "message") and self._random.random() < self._failure_rate
         failures = f", failures={self._random.choice([1, 1, 99])}" if fails else ""
         return f"Request({self._label(kind)}, {input}, ticks={duration}{failures})"
 
@@ -285,9 +303,9 @@ class Program:
 
     def __init__(self, seed: int) -> None:
         random = Random(seed)
-        self.seed = seed
+        self.seed, self.is_application = seed, seed >= APPLICATIONS
         (self.change,) = random.choices(list(CHANGES), list(CHANGES.values()))
-        self._function = "\n".join(Generator(random, self.change).function()) + "\n"
+        self._function = "\n".join(Generator(random, self.change, self.is_application).function()) + "\n"
         self.is_sequential = "asyncio." not in self._function
         self._compiled: dict[str, CodeType] = {}
 

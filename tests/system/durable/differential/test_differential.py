@@ -1,4 +1,4 @@
-"""Check generated programs. TESSERA_SEED=N checks only that one, and TESSERA_LONG=1 checks 5,000."""
+"""Check generated programs. TESSERA_SEED=N checks only that one, and TESSERA_LONG=1 checks 6,000."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from tessera.testing import World, temporary_store
 from tests.support.long_runs import LONG
 from tests.system.durable.differential.durable_run import DurableRun
 from tests.system.durable.differential.oracle import difference
-from tests.system.durable.differential.programs import Program
+from tests.system.durable.differential.programs import APPLICATIONS, Program
 
 # Seeds with rare combinations, such as a timeout that ties with a result, or a failure under a semaphore.
 RARE = [160, 171, 252, 353, 501, 552, 751, 929, 957, 1147, 1444, 1675, 1704, 2362, 3554, 4280, 4824, 4991]
-SEEDS = range(5000) if LONG else [*range(150), *RARE]
+SEEDS = [*range(5000)] if LONG else [*range(110), *RARE]
+SEEDS += range(APPLICATIONS, APPLICATIONS + (1000 if LONG else 40))
 if "TESSERA_SEED" in os.environ:
     SEEDS = [int(os.environ["TESSERA_SEED"])]
 
@@ -44,6 +45,8 @@ def fault(program: Program, run: DurableRun) -> str | None:
     is_only_failure = len(failed) == 1 and not failed[0].text.startswith("child")
     if run.error and is_only_failure and program.is_sequential and run.punctual_until == math.inf:
         return "no retry"
+    if program.is_application and not run.is_changed and (found := run.stream_fault()):
+        return found
     return difference(program, run)
 
 
