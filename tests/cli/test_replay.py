@@ -83,7 +83,7 @@ def test_each_kind_of_problem(any_cli: Cli, store: Tessera, module: Any) -> None
         "writes-4": "not_checked",
     }
     text = any_cli("replay", "deployed:app", code=1).stdout
-    assert "hello (edited-2)\n  Next: Guard the change" in text
+    assert "edited (hello) (edited-2)\n  Next: Guard the change" in text
     assert text.endswith("5 of 6 unfinished tasks would break. 1 could not be checked.\n")
     assert store.task("writes-4").state == "waiting"
 

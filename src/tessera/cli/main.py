@@ -23,7 +23,8 @@ COMMANDS: Final[Headings] = {
         "status": ("monitoring.status", "Show what needs attention or is running."),
         "top": ("monitoring.top", "Watch workers, queues and failures live."),
         "logs": ("tasks.logs", "Show a task's attempts, errors and result."),
-        "steps": ("tasks.steps", "Show the time and cost of each step in a Python task."),
+        "steps": ("tasks.steps", "Show the inputs, outputs and costs of a Python task's steps."),
+        "stream": ("tasks.steps", "Print what a Python task's steps emit, as it arrives."),
         "failures": ("tasks.search", "Show why tasks failed, grouped by error."),
         "costs": ("monitoring.commands", "Show LLM costs by queue, model and day."),
         "workers": ("monitoring.commands", "Show busy and unresponsive workers."),
@@ -40,6 +41,7 @@ COMMANDS: Final[Headings] = {
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
         "requeue": ("tasks.commands", "Retry one task from a script. Prints the new task's id."),
+        "rerun": ("tasks.steps", "Run any task again as a new task, optionally from a step."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
         "results": ("tasks.results", "List or export the results of a queue."),
         "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
@@ -145,7 +147,7 @@ FRONT_PAGE: Final = (
 SYNONYMS: Final = {
     "add": "enqueue", "create": "queues define", "dead": "failures", "delete": "cancel", "dlq": "failures",
     "errors": "failures", "failed": "failures", "history": "logs", "info": "status", "kill": "cancel",
-    "ls": "tasks list", "ps": "status", "rerun": "retry", "run": "work", "start": "up", "statistics": "stats",
+    "ls": "tasks list", "ps": "status", "run": "work", "start": "up", "statistics": "stats",
     "stop": "down", "tail": "logs", "ui": "serve", "usage": "costs", "watch": "top", "login": "sign-in",
     "revert": "redo", "steer": "tell", "undo": "redo|tasks undo",
 }  # fmt: skip

@@ -50,6 +50,11 @@ class _Answer(options.Document):
 ANSWER: Final = _Answer()
 
 
+def text_or_json(value: Any) -> Any:
+    """Return the JSON value of an `ANSWER` argument, in which any unquoted text is a string."""
+    return value.text if isinstance(value, _Word) else value
+
+
 def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
     """Return the JSON value of an answer that was given on the command line.
 

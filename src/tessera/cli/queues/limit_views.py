@@ -52,8 +52,10 @@ def timed_pause(store: Tessera, queue: str) -> str | None:
 
 
 def _shared_table(limits: list[models.SharedLimit]) -> Renderable:
-    rows = ((limit.resource, limit.at_once, limit.per_minute) for limit in limits)
-    return text_layout.table("shared by all queues, concurrency, per minute", rows, "No shared limits.")
+    rows = ((limit.resource, limit.at_once, limit.per_minute, limit.tokens_per_minute) for limit in limits)
+    return text_layout.table(
+        "shared by all queues, concurrency, per minute, tokens per minute?", rows, "No shared limits."
+    )
 
 
 def _used_table(used: list[models.InUse]) -> Renderable:

@@ -54,12 +54,18 @@ def limits() -> None:
     metavar="N",
     help="Maximum number of tasks started per minute. Default: unlimited.",
 )
+@click.option(
+    "--tokens-per-minute",
+    type=int,
+    metavar="N",
+    help="With --all-queues: maximum tokens that Python tasks' steps use per minute. Default: unlimited.",
+)
 @options.prints
 @options.takes_store
 def define(store: Tessera, emit: Any, queue: str | None, all_queues: bool, **limit: Any) -> None:
     """Limit a queue, a kind of task or a resource.
 
-    Each call replaces both the concurrency limit and the rate limit. If you omit one of them, it is removed.
+    Each call replaces the concurrency limit and the rate limits. If you omit one of them, it is removed.
 
     If a resource name ends in `*`, the limits apply to each resource whose name has that prefix.
 
@@ -75,6 +81,8 @@ def define(store: Tessera, emit: Any, queue: str | None, all_queues: bool, **lim
     """
     _require_scope(queue, all_queues=all_queues)
     if queue is not None:
+        if limit.pop("tokens_per_minute") is not None:
+            raise click.UsageError("--tokens-per-minute needs --all-queues and --resource, instead of QUEUE.")
         emit(store.define_limit(queue, **limit))
     elif limit.pop("kind") is not None or limit["resource"] is None:
         raise click.UsageError("--all-queues needs --resource, and cannot be combined with --kind.")

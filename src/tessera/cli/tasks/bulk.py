@@ -59,7 +59,8 @@ def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool
     Each retry is a new task with a new id, which replaces the failed task. In a terminal, the command asks
     for confirmation unless you name tasks.
 
-    `tessera retry` exits 1 if a task that you named was skipped.
+    `tessera retry` exits 1 if a task that you named was skipped. To run a finished task again, use
+    `tessera rerun`.
 
     \b
     Example:

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera import models
-from tessera.cli.common import options
+from tessera.cli.common import answers, options
 from tessera.cli.tasks import bulk, landing_hints, logs, search
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
+from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.states import ENDED_STATES
 
 if TYPE_CHECKING:
@@ -95,6 +96,15 @@ _follow = click.option("--follow", is_flag=True, help="If the task was requeued,
     type=options.SECONDS,
     metavar="SECONDS",
     help="Keep the unique key for this long after success.",
+)
+@click.option(
+    "--budget-usd",
+    type=options.Dollars(min=0, min_open=True),
+    metavar="USD",
+    help="Ask a person before a Python task, its children and their retries spend more than this.",
+)
+@click.option(
+    "--budget-tokens", type=click.IntRange(min=1), metavar="N", help="Like --budget-usd, in tokens."
 )
 @options.prints
 @options.takes_store
@@ -271,6 +281,32 @@ def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | 
         click.echo(f"{unfinished} of {len(seen)} tasks had not ended after {timeout:g} s.", err=True)
     if any(task.state != "done" for task in seen.values()):
         raise click.exceptions.Exit(1)
+
+
+@tasks.command()
+@options.task
+@click.argument("value", type=answers.ANSWER)
+@click.option(
+    "--mailbox",
+    default=DEFAULT_MAILBOX,
+    metavar="NAME",
+    help=f"The task's mailbox. Default: {DEFAULT_MAILBOX}.",
+)
+@click.option("--key", metavar="KEY", help="An idempotency key: sending the message again adds nothing.")
+@options.prints
+@options.takes_store
+def send(store: Tessera, emit: Any, task_id: str, value: Any, mailbox: str, key: str | None) -> None:
+    """Send a message to a Python task.
+
+    The task gets it from `context.receive`. VALUE is JSON, @FILE, or - for standard input. Other text is sent
+    as a string.
+
+    \b
+    Example:
+      tessera tasks send t_0198c2 "And in French?"
+      tessera tasks send t_0198c2 '{"paid": true}' --mailbox payments --key evt_42
+    """
+    emit(store.send_message(task_id, answers.text_or_json(value), mailbox=mailbox, key=key))
 
 
 def _mention_successor(store: Tessera, task: models.TaskView) -> None:

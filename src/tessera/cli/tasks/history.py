@@ -12,6 +12,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text
 from tessera.cli.handover.views import progress_text
+from tessera.cli.tasks.views import shown_state
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
@@ -55,6 +56,7 @@ class TaskHistory(Struct, frozen=True):
     state: str
     entries: list[Entry]
     incomplete: str | None  # why entries are missing, if that is known
+    wait_reason: str | None
 
 
 class HistoryReader:
@@ -85,7 +87,13 @@ class HistoryReader:
         others = [entry for entry in entries if entry.task_id not in own_ids]
         entries = [entry for entry in entries if entry.task_id in own_ids]
         return TaskHistory(
-            latest.task_id, handover.title, latest.queue, latest.state, entries, self._incomplete
+            latest.task_id,
+            handover.title,
+            latest.queue,
+            latest.state,
+            entries,
+            self._incomplete,
+            latest.wait_reason,
         ), others
 
     def _lineage(self) -> list[models.TaskView]:
@@ -179,7 +187,8 @@ class HistoryReader:
 def heading(history: TaskHistory) -> Renderable:
     """Show a task's title, state and queue."""
     requeued = "requeued, now " * any(entry.task_id != history.task_id for entry in history.entries)
-    title = visible(f"{history.title or history.task_id} ({requeued}{history.state}, queue {history.queue})")
+    state = shown_state(history.state, history.wait_reason)
+    title = visible(f"{history.title or history.task_id} ({requeued}{state}, queue {history.queue})")
     return Text(title, "bold")
 
 

@@ -1,4 +1,4 @@
-"""Name the command that works when a swarm's task is done, and so cannot be cancelled or retried."""
+"""Name the command that works when a task is done, and so cannot be cancelled or retried."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
 def next_step(store: Tessera, task_id: str, action: str) -> str | None:
     """Return advice for a done task that `action`, "cancel" or "requeue", has skipped.
 
-    Return None if the task is not a coding agent's, or cannot be read.
+    Return None if there is nothing to suggest, or the task cannot be read.
     """
     from tessera.swarm.lifecycle.pull_request_state import link_of
     from tessera.swarm.lifecycle.resolution import State, resolve
@@ -45,11 +45,12 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
         work = resolve(store, str(task.brief.get("task")) if is_landing else task_id)
     except TesseraError:  # the command reports its own result
         return None
+    rerun = f"To run it again as a new task: tessera rerun {task.task_id}" if action == "requeue" else None
     if work is None or work.deciding is None:
-        return None
+        return rerun
     redo = f'To have it done again: tessera redo {task_id} "COMMENT"'
     if work.state in (State.LANDED, State.DONE):
-        return redo if action == "requeue" and is_coding_task(store, task_id) else None
+        return redo if action == "requeue" and is_coding_task(store, task_id) else rerun
     if work.state is not State.FAILED:
         cancel = f'tessera cancel {work.deciding.task_id} "not needed"'
         return f"The work of {task_id} has not landed yet. To withdraw it: {cancel}"

@@ -9,7 +9,7 @@ from typing import Final
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS
+from tessera.cli.tasks.views import ERROR_CHARS, TITLE_CHARS, shown_state
 from tessera.core.safe_text import shortened, visible
 from tessera.triage.causes import error_summary
 
@@ -24,7 +24,7 @@ def found(answer: models.FoundTasks) -> Renderable:
             task.task_id,
             shortened(task.title, TITLE_CHARS),
             task.queue,
-            task.state,
+            shown_state(task.state, task.wait_reason),
             task.worker,
             text_layout.moment(task.updated_at),
             _latest(task),

@@ -1,28 +1,87 @@
-"""Read a task's steps and format them for `tessera steps` and `tessera logs`."""
+"""Read a task's steps and format them for `tessera steps`, `tessera stream` and `tessera logs`."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+import msgspec
 
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.safe_text import shortened
+from tessera.core.safe_text import shortened, visible
+from tessera.core.terminal_text import reveal_controls
 from tessera.steps.models import Step, Steps
+from tessera.triage.models import WorkflowCost
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.transcripts.models import StreamEvent
+
+VALUE_CHARS: Final = 60  # of an input or output in a table
 
 
-def read(store: Tessera, task_id: str, after: int = 0, *, with_internal: bool = False) -> Steps:
+class StepReport(Steps, frozen=True):
+    """A task's steps, and the total cost of its workflow."""
+
+    workflow: WorkflowCost | None
+
+
+class StreamPrinter:
+    """Prints a stream's events as text. Each step's text starts on a new line."""
+
+    def __init__(self) -> None:
+        self._open_step: str | None = None  # the step whose line is unfinished
+
+    def print(self, event: StreamEvent) -> None:
+        """Print the next event."""
+        data: Any = event.data
+        is_text = event.type == "chunk" and isinstance(data, str)
+        if not is_text or event.step != self._open_step:
+            self.end_line()
+        if is_text:
+            click.echo(reveal_controls(data), nl=False)
+            if data:
+                self._open_step = None if data.endswith("\n") else event.step
+        elif event.type == "chunk":
+            click.echo(reveal_controls(msgspec.json.encode(data).decode()))
+        elif event.type == "reset":
+            subject = f"step {visible(event.name or '')}" if event.step else "the task"
+            click.secho(f"[reset: {subject} starts again; disregard its earlier output]", fg="yellow")
+        else:
+            click.secho("[gap: some chunks exceeded the size limit]", fg="yellow")
+
+    def end_line(self) -> None:
+        """End the current line, if it has text."""
+        if self._open_step is not None:
+            click.echo()
+        self._open_step = None
+
+
+def read(
+    store: Tessera, task_id: str, after: int = 0, *, with_internal: bool = False, inputs: bool = False
+) -> Steps:
     """Return a task's recorded steps that come after the cursor `after`, with all pages combined."""
     steps: list[Step] = []
     more = True
     while more:
-        page = store.steps(task_id, after, PAGE_MAX)
+        page = store.steps(task_id, after, PAGE_MAX, inputs=inputs)
         steps += [step for step in page.steps if with_internal or step.kind != "internal"]
         after, more = page.cursor, page.more
     return Steps(steps, after, more=False)
+
+
+def report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
+    """Return all of a task's steps with their inputs, and its workflow's total."""
+    cost = None
+    with suppress(NotFound):  # an older service has neither totals nor inputs
+        cost = store.workflow_cost(task_id)
+    found = read(store, task_id, with_internal=with_internal, inputs=cost is not None)
+    return StepReport(found.steps, found.cursor, more=False, workflow=cost)
 
 
 def summary(step: Step) -> str:
@@ -31,6 +90,51 @@ def summary(step: Step) -> str:
     cost = None if step.cost_usd is None else f"{_usd(step.cost_usd)} USD"
     facts = ", ".join(filter(None, (_duration(step.duration_seconds), step.model, tokens, cost)))
     return step.name + (f" ({facts})" if facts else "") + (f": {_error(step)}" if step.error else "")
+
+
+@view
+def _report(answer: StepReport) -> Renderable:
+    rows = [
+        (step.name, step.key, shortened(step.input or "", VALUE_CHARS), shortened(_output(step), VALUE_CHARS))
+        for step in answer.steps
+        if step.kind == "step"
+    ]
+    values = (text_layout.table("step, key, input?, output?", rows, none=""), Text()) if rows else ()
+    totals = _totals(answer.workflow, answer.steps) if answer.workflow else ()
+    return Group(*values, _steps(answer), *(Text(visible(line)) for line in totals))
+
+
+@view
+def _step(step: Step) -> Renderable:
+    given = step.input or "not recorded"
+    with suppress(msgspec.DecodeError):  # an input may be any text
+        given = msgspec.json.format(given)
+    output = _output(step) if step.error or step.blobs else text_layout.pretty(step.output)
+    facts = {"key": step.key, "input": given, "output": output, "error": step.error}
+    return text_layout.Facts(visible(summary(step)), facts, "dead" if step.error else "done")
+
+
+def _output(step: Step) -> str:
+    if step.blobs:
+        return f"(stored in {text_layout.counted(blob=len(step.blobs))})"
+    return "" if step.error else text_layout.short(step.output)
+
+
+def _totals(cost: WorkflowCost, steps: list[Step]) -> Iterator[str]:
+    """Describe a workflow's total, if it adds to what the steps show, and its budget."""
+    total = f"{cost.tokens:,} tokens, {_usd(cost.usd)} USD"
+    if total != f"{sum(map(_tokens, steps)):,} tokens, {_usd(sum(step.cost_usd or 0 for step in steps))} USD":
+        yield f"Workflow total, with retries and children: {total}."
+    if cost.unpriced_models:
+        yield f"The dollars leave out models without a price: {', '.join(cost.unpriced_models)}."
+    if (budget := cost.budget) is None:
+        return
+    if budget.usd is not None:
+        yield f"Budget: {_usd(budget.spent_usd)} of {_usd(budget.usd)} USD spent."
+    if budget.tokens is not None:
+        yield f"Budget: {budget.spent_tokens:,} of {budget.tokens:,} tokens used."
+    if budget.question_id:
+        yield f"To allow more: tessera questions answer {budget.question_id} allow"
 
 
 @view

@@ -156,7 +156,7 @@ class TimelineReader:
             while more:
                 page = self._store.transcript(task_id, after=self._cursors[task_id], limit=PAGE_MAX)
                 self._cursors[task_id], more = page.cursor, page.more
-                for entry in page.entries:
+                for entry in filter(display.is_shown, page.entries):
                     details = (entry.attempt, entry.label, entry.exit_code, entry.omitted_bytes)
                     yield Recorded(entry.at, task_id, entry.kind, None, entry.text, *details)
 

@@ -23,9 +23,19 @@ class TitledTasks(models.Tasks, frozen=True):
     titles: dict[str, str]
 
 
+def shown_state(state: str, wait_reason: str | None) -> str:
+    """Return a task's state, or what it waits for if it is stored as ready but cannot start."""
+    return f"waiting for {wait_reason}" if state == "ready" and wait_reason else state
+
+
 @view
 def _enqueued(answer: models.Enqueued) -> Renderable:
     return Text(answer.task_id)
+
+
+@view
+def _message_sent(answer: models.MessageSent) -> Renderable:
+    return Text(f"Sent message {answer.number}.")
 
 
 @view
@@ -99,7 +109,9 @@ def _task(answer: models.TaskView) -> Renderable:
         "brief": _first_lines(text_layout.pretty(answer.brief).split("\n"), BRIEF_LINES),
         "next": "\n".join(_next_steps(answer)),
     }
-    return text_layout.Facts(f"{answer.task_id}: {answer.state}", facts, answer.state)
+    return text_layout.Facts(
+        f"{answer.task_id}: {shown_state(answer.state, answer.wait_reason)}", facts, answer.state
+    )
 
 
 def _state_details(task: models.TaskView) -> dict[str, str | None]:
@@ -118,7 +130,8 @@ def _state_details(task: models.TaskView) -> dict[str, str | None]:
     return {
         "waits for": waits.get(task.wait_reason or ""),
         "times out": task.resume_at and text_layout.moment(task.resume_at),
-        "not before": task.not_before and text_layout.moment(task.not_before),
+        "wakes by" if task.state == "ready" and task.wait_reason else "not before": task.not_before
+        and text_layout.moment(task.not_before),
         "lease": held if task.worker else None,
         "cancelled": task.cancel_reason,
     }
@@ -130,6 +143,10 @@ def _next_steps(task: models.TaskView) -> list[str]:
     wait, cancel = f"tessera tasks wait {name}", f"tessera cancel {name} REASON"
     if task.wait_reason == "input":
         return [f"tessera resume {name} INPUT --park {task.parks}", cancel]
+    if task.wait_reason == "messages":
+        return [f"tessera tasks send {name} VALUE", cancel]
+    if task.wait_reason == "budget":
+        return ["tessera questions list --open", "tessera questions answer QUESTION allow", cancel]
     claim = f"tessera claim {task.queue} --worker NAME"
     if task.kind == LITE:
         claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"
