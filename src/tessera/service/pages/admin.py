@@ -9,6 +9,7 @@ import re
 
 from tessera import models
 from tessera.access.models import KeyRef
+from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidState
 from tessera.core.limits import KEYS_SHOWN_MAX
 from tessera.core.models import ListNames
@@ -80,6 +81,13 @@ class Admin(Handlers):
             new_id, warnings = new.task_id, new.warnings
         self._attention.invalidate(request)
         return redirect(path_of("admin", "tasks", new_id, did="requeued-partly" if warnings else "requeued"))
+
+    async def rerun(self, request: PageRequest) -> Response:
+        """Run a task again as a new task, from the step that the form names, if any."""
+        fields = {"task_id": request.task_id(), "from_step": request.form_value("from_step") or None}
+        params = models.decode(strict_json(fields), models.Rerun)
+        new: models.Enqueued = await self._actions.write(request, "rerun", params)
+        return redirect(path_of("admin", "tasks", new.task_id, did="rerun"))
 
     async def pause(self, request: PageRequest) -> Response:
         """Pause a queue, so that its tasks cannot be claimed."""

@@ -42,9 +42,13 @@ class LimitPages(Handlers):
         A number that is left blank means unlimited.
         """
         numbers = {
-            name: _number(request, name) for name in ("at_once", "per_minute") if request.form_value(name)
+            name: _number(request, name)
+            for name in ("at_once", "per_minute", "tokens_per_minute")
+            if request.form_value(name)
         }
         if not request.form_value("all_queues"):
+            if "tokens_per_minute" in numbers:
+                raise InvalidRequest("to limit tokens, enter a resource and share it with all queues")
             await self._actions.write(
                 request, "define_limit", _params_from_form(request, models.DefineLimit, **numbers)
             )
@@ -54,7 +58,7 @@ class LimitPages(Handlers):
                 "and leave the task kind blank"
             )
         else:
-            # Saved even if both numbers are blank, because it also makes a pause apply to all queues.
+            # Saved even if all numbers are blank, because it also makes a pause apply to all queues.
             params = models.decode(strict_json({"resource": resource, **numbers}), models.DefineSharedLimit)
             await self._actions.write(request, "define_shared_limit", params)
         return redirect(path_of("admin", "queues", request.path_params["queue"], "limits"))

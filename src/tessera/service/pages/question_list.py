@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import Struct, structs
 from msgspec.json import decode, encode
 
 from tessera import models
@@ -15,6 +15,7 @@ from tessera.service.pages.wording import yes_or_no
 
 WHOLE_CHARS_MAX = 500  # a longer question is cut short in the list, and can only be answered on its own page
 HEADING_CHARS_MAX = 240
+_BUDGET_SCHEMA = '{"enum":["allow"]}'
 
 
 class Row(Struct, frozen=True):
@@ -24,6 +25,7 @@ class Row(Struct, frozen=True):
         park: How many times the task has stopped for input, including this time. None if the task keeps
             running while the question is open.
         buttons: Set if the user can answer with one click, directly in the list.
+        is_budget: True if a workflow has stopped to ask for more budget.
     """
 
     path: str
@@ -36,6 +38,7 @@ class Row(Struct, frozen=True):
     due: int | None
     is_review: bool
     buttons: schema_form.Field | None
+    is_budget: bool = False
 
 
 def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[models.Question]) -> list[Row]:
@@ -55,9 +58,8 @@ def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[mod
         rows.append(Row(*place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *_ways(question)))
     for question in running:
         place = path_of("work", "questions", question.question_id), question.task_id, question.queue
-        rows.append(
-            Row(*place, *_cut(question.question), question.asked_at, question.park, None, *_ways(question))
-        )
+        row = Row(*place, *_cut(question.question), question.asked_at, question.park, None, *_ways(question))
+        rows.append(structs.replace(row, is_budget=schema_of(question) == _BUDGET_SCHEMA))
     return rows
 
 

@@ -140,6 +140,7 @@ class Pages:
             PageRoute("/admin/tasks/{task_id}/transcript", get=Transcripts(*shared).show),
             PageRoute("/admin/tasks/{task_id}/cancel", post=admin.cancel),
             PageRoute("/admin/tasks/{task_id}/requeue", post=admin.requeue),
+            PageRoute("/admin/tasks/{task_id}/rerun", post=admin.rerun),
             PageRoute("/admin/tasks/{task_id}/note", post=admin.note),
             PageRoute("/admin/queues/{queue}/pause", post=admin.pause),
             PageRoute("/admin/queues/{queue}/resume", post=admin.resume),

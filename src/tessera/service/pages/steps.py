@@ -1,8 +1,10 @@
-"""The pages that list a task's durable steps and show one step's output."""
+"""The pages that list a task's durable steps and show one step's input and output."""
 
 from __future__ import annotations
 
 from typing import Final
+
+import msgspec
 
 from tessera import models
 from tessera.access.guard import Guarded
@@ -43,11 +45,22 @@ class StepPages(Handlers):
         )
 
     async def step(self, request: PageRequest) -> Response:
-        """Show a step's output or error."""
+        """Show a step's input beside its output or error."""
         check_query(request.fields)
         task_id, number = request.task_id(), query_number(request.path_params, "number") or 0
-        params = models.ReadSteps(task_id=task_id, after=max(0, number - 1), limit=1)
+        params = models.ReadSteps(task_id=task_id, after=max(0, number - 1), limit=1, inputs=True)
         found: models.Steps = await self._actions.read(request, "steps", params)
         if not found.steps or found.cursor != number:
             raise NotFound("this step does not exist")
-        return await self._attention.page(request, "step.html", task_id=task_id, step=found.steps[0])
+        step = found.steps[0]
+        return await self._attention.page(
+            request, "step.html", task_id=task_id, step=step, inputs=_named_inputs(step.input)
+        )
+
+
+def _named_inputs(recorded: str | None) -> dict[str, msgspec.Raw]:
+    """Split a step's input into its arguments, so that a prompt is shown with its line breaks."""
+    try:
+        return msgspec.json.decode(recorded or "", type=dict[str, msgspec.Raw])
+    except (msgspec.MsgspecError, RecursionError):  # an input may be any text
+        return {}

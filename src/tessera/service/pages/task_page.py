@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from msgspec.json import decode
+
 from tessera import models
 from tessera.access.guard import Guarded
 from tessera.core.limits import NOTES_SHOWN_MAX
+from tessera.core.names import LITE
 from tessera.queue import dashboard_queries
 from tessera.queue.models import TaskRef
 from tessera.service.pages import reviews, timeline
@@ -19,6 +22,7 @@ from tessera.service.pages.transcripts import RECENT, by_attempt
 from tessera.service.pages.workflow import DETAILS, WORKFLOW, head_of
 from tessera.service.responses import Response
 from tessera.triage.task_details import About, about
+from tessera.user_tasks.names import LANDING_KIND
 from tessera.user_tasks.recent import Recent
 from tessera.workflows.details import AskDetails, AskHistory, History
 from tessera.workflows.folding import group
@@ -60,6 +64,9 @@ class TaskPage(Handlers):
             result=result,
             review_path=await reviews.path_for_task(self._actions, request, task),
             history=history,
+            total=await read(request, "workflow_cost", models.WorkflowRef(ref.task_id)),
+            rerun_of=_rerun_of(story.events),
+            is_rerunnable=task.kind not in (LITE, LANDING_KIND),
             timeline=timeline.of_task(task.task_id, history, errors),
             transcripts=[
                 (step, by_attempt(e for e in step.entries if e.text != traceback)) for step in recent
@@ -97,6 +104,12 @@ class TaskPage(Handlers):
             "fold_path": timeline.fold_path,
             "details": await self._actions.read(request, DETAILS, AskDetails(named, [])),
         }
+
+
+def _rerun_of(events: Sequence[models.Event]) -> str | None:
+    """Return the id of the task that this task runs again, which its first event records."""
+    data = decode(events[0].data) if events and events[0].type == "enqueued" else None
+    return data.get("rerun_of") if isinstance(data, dict) else None
 
 
 def _traceback(recent: Sequence[Recent], task: models.TaskView) -> str | None:

@@ -11,7 +11,7 @@ from tessera.core.limits import PAGE_MAX
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.responses import Response
-from tessera.transcripts.display import Block, Layout
+from tessera.transcripts.display import Block, Layout, is_shown
 from tessera.user_tasks import recent
 
 RECENT = Guarded(recent.recent, None)
@@ -37,7 +37,7 @@ def by_attempt(entries: Iterable[models.TranscriptEntry]) -> list[tuple[int, lis
     Consecutive entries of one streamed text are joined into one block.
     """
     attempts = []
-    for attempt, group in groupby(entries, lambda entry: entry.attempt):
+    for attempt, group in groupby(filter(is_shown, entries), lambda entry: entry.attempt):
         blocks: list[Block] = []
         for block in map(Layout().block, group):
             if block.continues and not block.entry.omitted_bytes:

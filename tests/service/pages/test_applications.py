@@ -1,0 +1,71 @@
+"""Step inputs, reruns, budgets, streams and token limits in the web UI."""
+
+import tessera
+from tests.service.pages.test_workflow import links
+
+
+def test_a_step_shows_its_input_and_runs_again(service, queue, ui_client):
+    steps = [
+        {"key": "format", "name": "format", "kind": "internal"},
+        {"key": "a", "name": "draft", "input": "<i>any text</i>", "model": "homemade", "input_tokens": 1200},
+        {"key": "b", "name": "polish", "input": '{"prompt":"Be brief.\\nThanks."}', "output": "Done."},
+    ]
+    chunks = [{"step": "s", "name": "polish", "chunks": text} for text in ('["withdrawn"]', None)]
+    with tessera.open(str(service.store)) as store:
+        task_id = store.enqueue(queue=queue, kind="k", brief={})
+        token = store.claim(queue, "w").fencing_token
+        store.record_steps(task_id, token, steps)
+        store.append_streams([{"task_id": task_id, "fencing_token": token, "key": "k", "parts": chunks}])
+        store.submit(task_id, token, None, task_id)
+    ui, path = ui_client(service.admin), f"/admin/tasks/{task_id}"
+
+    text = ui.get(path).text
+    assert "No price for homemade" in text
+    assert "withdrawn" not in text + ui.get(f"{path}/transcript").text
+    assert "<i>any text</i>" in ui.get(f"{path}/steps/2").text
+    assert "Be brief.\nThanks." in ui.get(f"{path}/steps/3").text
+    for page, is_reused in ((f"{path}/steps/3", True), (path, False)):
+        new = ui.get(ui.send(page, f"{path}/rerun").headers["location"])
+        assert path in links(new)
+        assert ("draft" in new.text, "polish" in new.text) == (is_reused, False)
+        assert "Run again" not in ui_client(service.key(queues=[queue])).get(page).text
+    ui.send(path, f"{path}/rerun", 404, from_step="none")
+
+
+def test_a_task_shows_that_it_waits_for_its_budget(service, queue, ui_client):
+    with tessera.open(str(service.store)) as store:
+        task_id = store.enqueue(queue=queue, kind="k", brief={"count": 3}, budget_usd=1)
+        lease = task_id, store.claim(queue, "w").fencing_token
+        store.record_steps(*lease, [{"key": "a", "name": "ask", "model": "large", "cost_usd": 1.5}])
+        store.update_waits(*lease, suspend=True, await_budget=True)
+        question = f"/work/questions/{store.workflow_cost(task_id).budget.question_id}"
+    ui, path, questions = ui_client(service.admin), f"/admin/tasks/{task_id}", f"/work?queue={queue}"
+
+    page = ui.get(path)
+    assert "waiting for budget" in page.text
+    assert "$1.50 of $1.00" in page.text
+    assert question in links(page)
+    assert "waits for budget" in ui.get(f"/admin/tasks?queue={queue}").text
+    listed = ui.get(questions)
+    assert "has not stopped" not in listed.text
+    (allow,) = (button for button in listed.named("button") if "Allow" in button.get("aria-label", ""))
+    answered = ui.send(questions, question, **{allow["name"]: allow["value"]})
+    assert "count: 3 has your answer" in ui.get(answered.headers["location"]).text
+    assert "waiting for budget" not in ui.get(path).text
+
+
+def test_a_workflow_shows_a_child_that_awaits_messages_as_waiting(service, queue, ui_client):
+    with tessera.open(str(service.store)) as store:
+        parent = store.enqueue(queue=queue, kind="k", brief={})
+        (child,) = store.split(parent, store.claim(queue, "w").fencing_token, [{"brief": {}, "kind": "chat"}])
+        token = store.claim(queue, "w").fencing_token
+        store.update_waits(child, token, suspend=True, mailboxes=[{"name": "inbox", "after": 0}])
+    assert "waiting · chat" in ui_client(service.admin).get(f"/admin/tasks/{parent}").text
+
+
+def test_tokens_per_minute(service, queue, ui_client):
+    ui, path = ui_client(service.admin), f"/admin/queues/{queue}/limits"
+    limit = {"resource": f"provider:{queue}", "tokens_per_minute": "90000"}
+    assert "share it with all queues" in ui.send(path, path, 400, **limit).text
+    ui.send(path, path, all_queues="on", **limit)
+    assert "90,000" in ui.get(path).text
