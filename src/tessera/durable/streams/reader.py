@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections import defaultdict
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from tessera import models
 from tessera.core.limits import SECOND_US, STREAMS_PER_REQUEST_MAX
@@ -15,12 +16,13 @@ from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.worker.outages import Outage
 
-POLL_SECONDS_MIN: Final = 0.015
+POLL_SECONDS_MIN: Final = 0.02
 POLL_SECONDS_MAX: Final = 0.2
 POLL_SHARE: Final = 0.02  # of the time since the last event
 LINGER_SECONDS: Final = 1.0  # before the thread ends, once no reader waits
 
-Page = Future["models.StreamPage"]
+Page: TypeAlias = "Future[models.StreamPage] | asyncio.Future[models.StreamPage]"
+Outcome: TypeAlias = "tuple[Page, models.StreamPage | Exception]"
 
 
 class Stream:
@@ -35,7 +37,8 @@ class Stream:
     def __iter__(self) -> Iterator[models.StreamEvent]:
         after, is_open = self._after, True
         while is_open:
-            future = self._poller.next_page(self._task_id, after)
+            future: Future[models.StreamPage] = Future()
+            self._poller.request(future, self._task_id, after)
             try:
                 page = future.result()
             finally:
@@ -46,7 +49,9 @@ class Stream:
     async def __aiter__(self) -> AsyncIterator[models.StreamEvent]:
         after, is_open = self._after, True
         while is_open:
-            page = await asyncio.wrap_future(self._poller.next_page(self._task_id, after))
+            future: asyncio.Future[models.StreamPage] = asyncio.get_running_loop().create_future()
+            self._poller.request(future, self._task_id, after)
+            page = await future
             after, is_open = page.cursor, page.ended is None
             for event in page.events:
                 yield event
@@ -62,9 +67,8 @@ class Poller:
         self._thread: threading.Thread | None = None
         self._active_us = 0
 
-    def next_page(self, task_id: str, after: str | None) -> Page:
-        """Return a future for the next page that has events or ends the stream. It may be cancelled."""
-        future: Page = Future()
+    def request(self, future: Page, task_id: str, after: str | None) -> None:
+        """Resolve `future` with the next page that has events or ends the stream, unless it is cancelled."""
         with self._changed:
             self._wanted[future] = {"task_id": task_id, "after": after}
             if self._thread is None or not self._thread.is_alive():  # a fork leaves no thread
@@ -72,14 +76,13 @@ class Poller:
                 self._thread.start()
             self._active_us = real_runtime().elapsed_us()
             self._changed.notify()
-        return future
 
     def _run(self) -> None:
         runtime, outage = real_runtime(), Outage()
         while wanted := self._waiting():
             start_us = runtime.elapsed_us()
             for first in range(0, len(wanted), STREAMS_PER_REQUEST_MAX):
-                self._poll(wanted[first : first + STREAMS_PER_REQUEST_MAX], outage)
+                self._deliver(self._poll(wanted[first : first + STREAMS_PER_REQUEST_MAX], outage))
             idle, taken = ((runtime.elapsed_us() - at) / SECOND_US for at in (self._active_us, start_us))
             pause = min(max(POLL_SECONDS_MIN, idle * POLL_SHARE), POLL_SECONDS_MAX)
             runtime.sleep(POLL_SECONDS_MAX if outage.error else max(pause - taken, pause / 3))
@@ -92,18 +95,43 @@ class Poller:
                 self._thread = None
             return list(self._wanted.items())
 
-    def _poll(self, wanted: list[tuple[Page, dict[str, Any]]], outage: Outage) -> None:
+    def _poll(self, wanted: list[tuple[Page, dict[str, Any]]], outage: Outage) -> list[Outcome]:
+        """Read the streams once, and return the outcomes of the readers whose wait is over."""
+        outcomes: list[Outcome] = []
         try:
             with outage:
                 pages = self._store().streams(place for _, place in wanted).pages
                 for (future, place), page in zip(wanted, pages, strict=True):
                     place["after"] = page.cursor
                     if page.events or page.ended:
-                        with suppress(InvalidStateError):  # the reader has left
-                            future.set_result(page)
+                        outcomes.append((future, page))
         except Exception as error:  # it belongs to one of the readers
-            for each in wanted if len(wanted) > 1 else ():
-                self._poll([each], outage)
             if len(wanted) == 1:
-                with suppress(InvalidStateError):
-                    wanted[0][0].set_exception(error)
+                return [(wanted[0][0], error)]
+            return [outcome for each in wanted for outcome in self._poll([each], outage)]
+        return outcomes
+
+    def _deliver(self, outcomes: list[Outcome]) -> None:
+        """Pass outcomes to their readers, and wake each event loop only once."""
+        by_loop: dict[asyncio.AbstractEventLoop | None, list[Outcome]] = defaultdict(list)
+        with self._changed:
+            for future, outcome in outcomes:
+                del self._wanted[future]
+                by_loop[future.get_loop() if isinstance(future, asyncio.Future) else None] += [
+                    (future, outcome)
+                ]
+        for loop, own in by_loop.items():
+            if loop is None:
+                _resolve(own)
+            else:
+                with suppress(RuntimeError):  # the loop is closed
+                    loop.call_soon_threadsafe(_resolve, own)
+
+
+def _resolve(outcomes: Iterable[Outcome]) -> None:
+    for future, outcome in outcomes:
+        with suppress(InvalidStateError, asyncio.InvalidStateError):  # the reader has left
+            if isinstance(outcome, Exception):
+                future.set_exception(outcome)
+            else:
+                future.set_result(outcome)

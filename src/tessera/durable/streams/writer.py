@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -17,7 +18,7 @@ from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.worker import reports
 from tessera.worker.held_lease import HeldLease
 
-WRITE_SECONDS: Final = 0.02  # between one worker's requests, in which it collects chunks
+WRITE_SECONDS: Final = 0.03  # between one worker's rounds of requests, in which it collects chunks
 PART_BYTES_MAX: Final = limits.TRANSCRIPT_ENTRY_BYTES_MAX - 2  # without the brackets
 BUFFER_BYTES_MAX: Final = 4 << 20  # of one task, during an outage; later chunks leave a gap
 REQUEST_BYTES_MAX: Final = 256 << 10
@@ -77,13 +78,12 @@ class StreamWriter:
             last.size, self._size, self._omitted = last.size + size, self._size + size, 0
             was_scheduled, self._is_scheduled = self._is_scheduled, True
         if not was_scheduled:
-            self._start(self._flush_soon())
+            self._start(self._keep_flushing())
 
     async def flush(self) -> None:
         """Return once everything that was queued before the call is durable, or raise `StaleLease`."""
         async with self._sending:
             with self._lock:
-                self._is_scheduled = False
                 if self._omitted:  # a reader must learn of the gap, although nothing follows it
                     self._parts.append(_Part("-", "", self._omitted, [b""]))
                 self._omitted, count = 0, len(self._parts)
@@ -93,9 +93,23 @@ class StreamWriter:
                 await self._send()
                 self._unconfirmed = None
 
-    async def _flush_soon(self) -> None:
-        with suppress(TesseraError):  # the step's outcome cannot be recorded either, which reports the error
-            await self.flush()
+    async def _keep_flushing(self) -> None:
+        """Write in each of the worker's rounds, until there is nothing to write in one."""
+        try:
+            while True:
+                await self._shared.next_round(self._held.link.store)
+                with self._lock:
+                    self._is_scheduled = bool(self._parts)
+                    if not self._is_scheduled:
+                        return
+                await self.flush()
+        except TesseraError:  # the step's outcome cannot be recorded either, which reports the error
+            with self._lock:
+                self._is_scheduled = False
+
+    @cached_property
+    def _shared(self) -> _SharedRequests:
+        return _SHARED.setdefault(self._held.link.store, _SharedRequests())
 
     def _take(self, count: int) -> int:
         """Move up to `count` parts into the next append, and return their number."""
@@ -112,9 +126,8 @@ class StreamWriter:
     async def _send(self) -> None:
         held, append = self._held, self._unconfirmed or {}
         store = held.link.store
-        shared = _SHARED.get(store) or _SHARED.setdefault(store, _SharedRequests())
         try:
-            if not await shared.send(store, append | {"fencing_token": held.lease.fencing_token}):
+            if not await self._shared.send(store, append | {"fencing_token": held.lease.fencing_token}):
                 await held.request(lambda token: store.append_streams([append | {"fencing_token": token}]))
         except (InvalidRequest, NotFound) as error:  # this must not cost the step its result
             reports.log.error("%s: the store rejected a part of the stream: %s", held.lease.task_id, error)
@@ -127,40 +140,56 @@ class _SharedRequests:
 
     def __init__(self) -> None:
         self._waiting: deque[tuple[Append, asyncio.Future[bool]]] = deque()
+        self._round: asyncio.Event | None = None
         self._task: asyncio.Task[None] | None = None
         self._next_at = 0.0
+
+    async def next_round(self, store: AsyncTessera) -> None:
+        """Wait until just before the next requests, so that an append can include the latest chunks."""
+        self._round = self._round or asyncio.Event()
+        self._wake(store)
+        await self._round.wait()
 
     def send(self, store: AsyncTessera, append: Append) -> asyncio.Future[bool]:
         """Return a future that tells whether the append was stored. If not, send it alone to learn why."""
         self._waiting.append((append, asyncio.get_running_loop().create_future()))
+        self._wake(store)
+        return self._waiting[-1][1]
+
+    def _wake(self, store: AsyncTessera) -> None:
         if self._task is None:
             self._task = asyncio.Task(self._run(store))  # not through the application's task factory
-        return self._waiting[-1][1]
 
     async def _run(self, store: AsyncTessera) -> None:
         clock = asyncio.get_running_loop().time
         try:
-            while self._waiting:
+            while self._waiting or self._round:
                 await asyncio.sleep(self._next_at - clock())
-                self._next_at, batch, size = (
-                    clock() + WRITE_SECONDS,
-                    list[tuple[Append, asyncio.Future[bool]]](),
-                    0,
-                )
-                while (
-                    self._waiting and len(batch) < limits.STREAMS_PER_REQUEST_MAX and size < REQUEST_BYTES_MAX
-                ):
-                    batch.append(self._waiting.popleft())
-                    size += sum(len(part["chunks"] or "") for part in batch[-1][0]["parts"])
-                is_stored = False
-                try:
-                    with suppress(TesseraError):
-                        is_stored = bool(await store.append_streams([append for append, _ in batch]))
-                finally:
-                    for future in (future for _, future in batch if not future.done()):
-                        future.set_result(is_stored)
+                if self._round:
+                    self._round.set()
+                    self._round = None
+                    await asyncio.sleep(0)  # the writers add their appends
+                if count := len(self._waiting):
+                    self._next_at = clock() + WRITE_SECONDS
+                while count:
+                    count -= await self._send_batch(store, count)
         finally:
             self._task = None
+
+    async def _send_batch(self, store: AsyncTessera, count: int) -> int:
+        """Send up to `count` appends in one request, and return their number."""
+        batch, size = list[tuple[Append, asyncio.Future[bool]]](), 0
+        while len(batch) < min(count, limits.STREAMS_PER_REQUEST_MAX) and size < REQUEST_BYTES_MAX:
+            batch.append(self._waiting.popleft())
+            size += sum(len(part["chunks"] or "") for part in batch[-1][0]["parts"])
+        is_stored = False
+        try:
+            with suppress(TesseraError):
+                is_stored = bool(await store.append_streams([append for append, _ in batch]))
+        finally:
+            for future in (future for _, future in batch if not future.done()):
+                future.set_result(is_stored)
+        return len(batch)
 
 
 _SHARED: Final[WeakKeyDictionary[AsyncTessera, _SharedRequests]] = WeakKeyDictionary()
