@@ -41,7 +41,10 @@ bench-durable: .venv/bench  ## compare durable steps and typed tasks with DBOS, 
 	$(BIN)/python -m benchmarks.durable
 	$(BIN)/python -m benchmarks.conversation
 
+bench-streams: .venv/dev postgres  ## measure the delay of 100 streams from a worker to their readers
+	$(BIN)/python -m benchmarks.streams
+
 bench-postgres: .venv/dev postgres  ## compare Tessera with bare SQL on PostgreSQL
 	$(BIN)/python -m benchmarks.postgres
 
-.PHONY: bench bench-service bench-data bench-swarm bench-peers bench-pages bench-durable bench-postgres
+.PHONY: bench bench-service bench-data bench-swarm bench-peers bench-pages bench-durable bench-streams bench-postgres

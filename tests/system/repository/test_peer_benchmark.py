@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import durable
+from benchmarks import durable, streams
 from benchmarks.peers.measure import Round, verify
 from benchmarks.peers.report import FILE, markdown
 
@@ -54,3 +54,11 @@ def test_durable_benchmark_measures_an_app(unit: str, style: str, tmp_path: Path
 
     assert rate > 0
     assert list(tmp_path.iterdir()) == []
+
+
+def test_streams_benchmark_receives_every_chunk(tmp_path: Path) -> None:
+    """A measurement returns the delay of each chunk from a worker process."""
+    result = streams.measure(str(tmp_path / "store.db"), streams.Plan(streams=3, rate=50, chunks=5))
+
+    assert len(result.delays) == 15
+    assert min(result.delays) > 0
