@@ -6,11 +6,12 @@ import math
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from functools import reduce
+from functools import cache, reduce
 from typing import Any, Final
 
 from tessera.core.limits import MODEL_CHARS_MAX
 from tessera.durable import prices
+from tessera.worker import reports
 
 # For each API, the counts that add up to the total.
 _COUNTS: Final = {
@@ -74,6 +75,9 @@ class Usage:
         if (usage := _part(response, "usage")) is None and (
             usage := _part(response, "usage_metadata")
         ) is None:
+            kind = _part(response, "object")
+            if not self.fields and isinstance(kind, str) and kind == "chat.completion":
+                _warn_of_missing_usage()
             return
         if "input_tokens" not in self.fields:
             self.cached = {
@@ -110,6 +114,14 @@ class Usage:
                 else:
                     unpriced.append(fields.get("model", "(not named)"))
         return unpriced
+
+
+@cache
+def _warn_of_missing_usage() -> None:
+    reports.log.warning(
+        "A step returned a chat completion without usage, so costs, budgets and token limits do not count "
+        'it. For a streamed call, pass stream_options={"include_usage": True}'
+    )
 
 
 def _uncounted_input(usage: object) -> int:
