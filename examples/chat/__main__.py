@@ -3,7 +3,7 @@
 In production, run the two separately:
 
     tessera work examples.chat.conversation:app --poll 0.1
-    uvicorn examples.chat.web:api
+    uvicorn examples.chat.web:api --timeout-graceful-shutdown 5
 """
 
 import argparse
@@ -20,6 +20,15 @@ from fastapi import FastAPI
 from examples.chat import scripted_model
 
 WORKER = ("-m", "tessera", "work", "examples.chat.conversation:app", "--poll=0.1", "--grace=0")
+
+
+class Server(uvicorn.Server):
+    """A server that closes its connections when it stops, because a chat's stream never ends."""
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        for connection in self.server_state.connections:
+            connection.transport.close()
+        await super().shutdown(sockets)
 
 
 async def keep_worker_running() -> None:
@@ -61,9 +70,8 @@ def main() -> None:
     web.app.setup()
     site.mount("/", web.api)
     print(f"Open {url}", flush=True)
-    config = uvicorn.Config(site, log_level="warning", timeout_graceful_shutdown=1)  # streams never end
     with suppress(KeyboardInterrupt):
-        uvicorn.Server(config).run([listener])
+        Server(uvicorn.Config(site, log_level="warning")).run([listener])
 
 
 if __name__ == "__main__":

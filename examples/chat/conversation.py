@@ -48,7 +48,7 @@ async def chat(context: tessera.TaskContext, messages: list[Any]) -> None:
     while messages[-1]["role"] != "assistant":
         completion = await context.options(uses=provider).step("assistant", ask_model, messages)
         reply = completion.choices[0].message
-        messages.append(reply.to_dict())
+        messages.append(reply.to_dict(exclude_none=True))
         for call in reply.tool_calls or []:
             order = Refund.model_validate_json(call.function.arguments).order
             if await context.approval(f"Refund order {order}?"):

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Browser, Page, expect
 
 import tessera
 from tests.service.browser.conftest import chromium
@@ -25,8 +25,14 @@ STORY = re.compile(r"^Once upon a time(?!.*Once).* exactly once\.$")
 
 
 @pytest.fixture
-def log(tmp_path: Path) -> Iterator[Path]:
-    """Start the example without an API key, and yield its output. It must stop its worker when it ends."""
+def browser() -> Iterator[Browser]:
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def log(browser: Browser, tmp_path: Path) -> Iterator[Path]:
+    """Start the example without an API key, and yield its log. It must stop cleanly while a page is open."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("OPENAI_")}
     env["TESSERA_STORE"], path = str(tmp_path / "store.db"), tmp_path / "log"
     command = [sys.executable, "-m", "examples.chat", "--port=0"]
@@ -49,15 +55,14 @@ def log(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.fixture
-def page(log: Path) -> Iterator[Page]:
+def page(browser: Browser, log: Path) -> Iterator[Page]:
     """Open a new chat, and check afterwards that its script raised no error."""
     errors: list[Exception] = []
-    with chromium() as browser:
-        page = browser.new_page()
-        page.set_default_timeout(WAIT_MS)
-        page.on("pageerror", lambda error: errors.append(error))
-        page.goto(re.findall(r"Open (\S+)", log.read_text())[0])
-        yield page
+    page = browser.new_page()
+    page.set_default_timeout(WAIT_MS)
+    page.on("pageerror", lambda error: errors.append(error))
+    page.goto(re.findall(r"Open (\S+)", log.read_text())[0])
+    yield page
     assert errors == []
 
 
