@@ -114,14 +114,15 @@ def streams(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStre
     cursors = [_cursor(each) for each in request.streams]
     named = [each.task_id for each in request.streams]
     rows = tasks.tasks_by_id(tx, sorted({*named, *(cursor.task_id for cursor in cursors)}))
-    first = [_readable(tx, caller, task_id, rows) for task_id in named]
+    allowed: set[int] = set()
+    first = [_readable(tx, caller, task_id, rows, allowed) for task_id in named]
     lineages = Lineages(tx, (task.serial for task in first if task.state in FAILED))
     current = []
     for task, cursor in zip(first, cursors, strict=True):
         # A cursor may come from a browser, and must not lead to another task's stream.
         if cursor.task_id not in rows or rows[cursor.task_id].serial not in lineages.serials(task.serial):
             raise InvalidRequest("after: this is not the id of an event of this task's stream")
-        current.append(_readable(tx, caller, cursor.task_id, rows))
+        current.append(_readable(tx, caller, cursor.task_id, rows, allowed))
     places = [(task.serial, cursor.position) for task, cursor in zip(current, cursors, strict=True)]
     entries: dict[int, list[StreamRow]] = defaultdict(list)
     size = limits.TRANSCRIPT_PAGE_BYTES_MAX // len(places)
@@ -155,11 +156,16 @@ def _cursor(wanted: StreamCursor) -> _Cursor:
     return _Cursor(int(found[1]), int(found[2]), found[3])
 
 
-def _readable(tx: Transaction, caller: Caller, task_id: str, rows: dict[str, TaskRow]) -> TaskRow:
+def _readable(
+    tx: Transaction, caller: Caller, task_id: str, rows: dict[str, TaskRow], allowed: set[int]
+) -> TaskRow:
+    """Return a task whose stream the caller may read. `allowed` collects the queues that were checked."""
     task = rows.get(task_id)
-    if task is None or not tasks.is_visible(tx, caller, task):
-        task = tasks.get_task(tx, caller, task_id)
-    grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
+    if task is None or task.queue not in allowed:
+        if task is None or not tasks.is_visible(tx, caller, task):
+            task = tasks.get_task(tx, caller, task_id)
+        grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
+        allowed.add(task.queue)
     if not tasks.shows_brief(caller, task):
         raise Forbidden(
             "an API key that belongs to a workspace can read a stream only while it holds the lease"
