@@ -28,11 +28,11 @@ from tessera.core.errors import (
 from tessera.core.plain_json import InvalidValue
 
 if TYPE_CHECKING:
-    from tessera.durable.errors import ApprovalTimeout, CodeChanged
+    from tessera.durable.errors import ApprovalTimeout, CodeChanged, InvalidMessage, MessageTimeout
 else:
 
     def __getattr__(name: str) -> type[Exception]:
-        if name not in ("ApprovalTimeout", "CodeChanged"):
+        if name not in ("ApprovalTimeout", "CodeChanged", "InvalidMessage", "MessageTimeout"):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from tessera.durable import errors  # imported lazily: it loads the worker
 
@@ -50,9 +50,11 @@ __all__ = [
     "Forbidden",
     "HeadersTooLarge",
     "IdempotencyConflict",
+    "InvalidMessage",
     "InvalidRequest",
     "InvalidState",
     "InvalidValue",
+    "MessageTimeout",
     "MethodNotAllowed",
     "NotFound",
     "RangeNotSatisfiable",

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
+from tessera.core.limits import DELAY_SECONDS_MAX, INTEGER_MAX
 from tessera.core.states import ENDED
 from tessera.limits.rows import BudgetRow
 from tessera.lineage import lineages
@@ -20,6 +21,7 @@ from tessera.storage.port import Transaction
 from tessera.waits import suspensions, wakes
 
 _ANSWER_SCHEMA: Final = json_text({"enum": ["allow"]})
+_RECHECK_SECONDS: Final = 600
 
 
 def of_task(tx: Transaction, task: TaskRow) -> BudgetRow | None:
@@ -39,19 +41,26 @@ def charge(tx: Transaction, task: TaskRow, usd: float, tokens: int) -> None:
 
 
 class Shortage:
-    """Whether a task's budget is spent, and the question that this raises. The constructor only reads."""
+    """Whether a task's budget is spent, and the question that this raises. The constructor only reads.
+
+    Attributes:
+        wait_seconds: How long to suspend the task, unless an answer wakes it earlier.
+    """
 
     def __init__(self, tx: Transaction, task: TaskRow) -> None:
-        budget = of_task(tx, task)
-        self._budget = locked(tx, task) if budget is not None and budget.is_spent else None
-        self.is_spent = self._budget is not None and self._budget.is_spent
-        self._task, self._owner = task, None
-        if (
-            self._budget
-            and self.is_spent
-            and not tx.one("is_question_open", question_id=self._budget.question_id)
-        ):
-            self._owner = _owner(tx, task)
+        self._task, self.is_spent, self.wait_seconds = task, False, 0
+        self._owner: TaskRow | None = None
+        self._budget = of_task(tx, task)
+        if self._budget is None or not self._budget.is_spent:
+            return
+        owner = _owner(tx, task)  # every operation locks tasks before their budget
+        self._budget = locked(tx, task)
+        if self._budget is None or not self._budget.is_spent:
+            return
+        asked = tx.one("task_of_open_question", question_id=self._budget.question_id)
+        self.is_spent, self._owner = True, None if asked else owner
+        # Requeued children can outlive their parent. If another one has the question, it may end unanswered.
+        self.wait_seconds = _RECHECK_SECONDS if asked and asked.value != owner.serial else DELAY_SECONDS_MAX
 
     def ask(self, tx: Transaction, question_id: str) -> None:
         """Ask whether the workflow may spend more, unless that question is open already."""
@@ -82,9 +91,9 @@ class Approval:
         if (budget := self._budget) is None:
             return
         if budget.usd is not None and budget.lacks_usd:
-            budget = replace(budget, allowed_usd=budget.spent_usd + budget.usd)
+            budget = replace(budget, allowed_usd=min(budget.spent_usd + budget.usd, INTEGER_MAX))
         if budget.tokens is not None and budget.lacks_tokens:
-            budget = replace(budget, allowed_tokens=budget.spent_tokens + budget.tokens)
+            budget = replace(budget, allowed_tokens=min(budget.spent_tokens + budget.tokens, INTEGER_MAX))
         tx.save("save_budget", replace(budget, question_id=None))
         for task in self._waiting:
             wakes.wake(tx, task, key_id)

@@ -532,9 +532,10 @@ values (:budget, :budget_usd, :budget_tokens, :budget_usd, :budget_tokens, 0, 0)
 update tasks set budget = :budget where task_id = :task_id;
 
 -- name: charge_budget
--- Add to what a workflow has spent. The total of tokens stays below the largest integer of JSON.
+-- Add to what a workflow has spent. The total of tokens stays between 0 and the largest integer of JSON.
 update budgets set spent_usd = spent_usd + :usd,
-  spent_tokens = case when spent_tokens + :tokens < 9007199254740991 then spent_tokens + :tokens else 9007199254740991 end
+  spent_tokens = case when spent_tokens + :tokens < 0 then 0
+    when spent_tokens + :tokens < 9007199254740991 then spent_tokens + :tokens else 9007199254740991 end
 where budget = :budget;
 
 -- name: save_budget
@@ -542,18 +543,18 @@ where budget = :budget;
 update budgets set allowed_usd = :allowed_usd, allowed_tokens = :allowed_tokens, question_id = :question_id
 where budget = :budget;
 
--- name: is_question_open
+-- name: task_of_open_question
 -- row: Scalar
--- Return a row if a question is unanswered and its task has not ended.
-select q.question as value from questions q cross join tasks t on t.serial = q.serial
+-- Get the serial of a question's task, if the question is unanswered and the task has not ended.
+select q.serial as value from questions q cross join tasks t on t.serial = q.serial
 where q.question_id = :question_id and q.answered_at is null and t.state < 3;
 
 -- name: waiting_for_budget
 -- row: Scalar
--- List the delayed tasks of a budget that are suspended with this value of `awaited`, or with an unknown one.
+-- List the delayed tasks of a budget that are suspended with this value of `awaited`.
 select t.serial as value from tasks t cross join task_waits w on w.serial = t.serial
 where t.budget = :budget and t.state = 0 and t.due is not null and w.suspended_attempt = t.attempts
-  and coalesce(w.awaited, :awaited) = :awaited
+  and w.awaited = :awaited
 order by t.serial;
 
 -- name: permit_usage

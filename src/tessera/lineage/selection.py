@@ -64,6 +64,7 @@ class Selection:
         self.refused: dict[str, str] = {}  # rejection reasons by id, for tasks selected implicitly
         self._briefs: dict[int, briefs.Brief] = {}
         self._titles: dict[int, str] = {}
+        self._awaiting: set[int] = set()  # the sources that were waiting for a message or for budget
         self._keys = unique_tasks.Inheritance(tx)
         self.cleanups = Cleanups(tx, self.links)
         self._load(row.serial for row in named)
@@ -253,6 +254,9 @@ class Selection:
             self.cleanups.load(sources)
             self._briefs |= briefs.each_intact(self._tx, sources)
             self._titles |= handover.titles_of(self._tx, [row.serial for row in sources])
+            delayed = (row.serial for row in sources if row.state == CANCELLED and row.not_before)
+            waits = suspensions.of_tasks(self._tx, delayed).values()
+            self._awaiting |= {row.serial for row in waits if suspensions.mailboxes_of(row)}
             lineages = self.links.lineages
             self._keys.load({serial: row.queue for row in sources for serial in lineages.serials(row.serial)})
 
@@ -279,7 +283,10 @@ class Selection:
         not_before, cancel_at = (
             at if at is not None and at > now else None for at in (source.not_before, source.cancel_at)
         )
-        return replace(new, not_before=not_before, cancel_at=cancel_at)
+        # The successor is not suspended, so nothing would end such a delay early.
+        return replace(
+            new, not_before=None if source.serial in self._awaiting else not_before, cancel_at=cancel_at
+        )
 
 
 def _warning(waiter: TaskRow, requeued_id: str) -> str:

@@ -181,3 +181,9 @@ on conflict (serial, origin) do update set child = excluded.child, is_pending = 
 -- List the tasks in `serials` (a JSON array) that have recorded a step with this key.
 select s.serial as value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
   join lateral (select * from steps where serial = j.value and key = :key offset 0) s on true;
+
+-- name: inherit_messages
+-- Move the messages of their predecessors to the successors in `task_ids` (a JSON array).
+update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial)
+where serial = any (array(
+  select t.requeued_from from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value));

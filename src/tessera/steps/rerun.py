@@ -48,7 +48,7 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
         copy = SimpleNamespace(task_id=new_id, serial=task.serial, before=step.number if step else 0)
         tx.save_any("copy_messages", [copy])
         if marker:
-            tx.save("copy_steps", copy)
+            tx.save_any("copy_steps", [copy])
             tx.save_any("copy_step_blobs", [copy])
             tx.write("insert_rerun_step", task_id=new_id, number=copy.before, now=tx.now, **marker)
     runtime.reach("rerun.written")

@@ -153,6 +153,7 @@ class ReadStream(StreamCursor, frozen=True):
     """A request for the next events of a task's stream."""
 
     follow: bool = False
+    """Over HTTP, send server-sent events until the task has ended."""
 
 
 class ReadStreams(Model, frozen=True):

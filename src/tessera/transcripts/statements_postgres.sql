@@ -8,9 +8,12 @@ from unnest(array(select json_array_elements_text(cast(:serials as json))::bigin
 -- name: insert_transcript_entry
 -- rows: as arrays
 -- Insert an entry of a transcript.
-insert into transcripts (serial, position, size, attempt, number, used, at, exit_code, kind, label, text)
-select * from unnest(:serial::bigint[], :position::bigint[], :size::bigint[], :attempt::bigint[], :number::bigint[],
-  :used::bigint[], :at::bigint[], :exit_code::bigint[], :kind::text[], :label::text[], :text::text[]);
+with changed as (
+  insert into transcripts (serial, position, size, attempt, number, used, at, exit_code, kind, label, text)
+  select * from unnest(:serial::bigint[], :position::bigint[], :size::bigint[], :attempt::bigint[], :number::bigint[],
+    :used::bigint[], :at::bigint[], :exit_code::bigint[], :kind::text[], :label::text[], :text::text[])
+  returning 1)
+select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from changed;
 
 -- name: stream_entries
 -- row: StreamRow

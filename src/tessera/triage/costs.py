@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
+from tessera.access import grants
 from tessera.access.grants import Caller
 from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
@@ -62,7 +63,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
 def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: WorkflowRef) -> WorkflowCost:
     """Add up the cost of a task, its retries and their children, in the queues that the caller can read."""
     task = tasks.readable_task(tx, caller, request.task_id)
-    queues = {queue.queue for queue in tasks.visible_queues(tx, caller)}
+    queues = {row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
     found: list[ModelUsage] = tx.all("workflow_usage", serial=Lineages(tx, [task.serial]).origin(task.serial))
     rows, budget = [row for row in found if row.queue in queues], budgets.of_task(tx, task)
     usages = (usage for row in rows for usage in msgspec.json.decode(row.usages, type=list[msgspec.Raw]))

@@ -98,6 +98,7 @@ class TaskWaits(Model, frozen=True):
     suspended: bool
     needs_cleanup: bool
     has_unfinished_children: bool
+    awaits_message_or_budget: bool = False
 
 
 class TaskEntry(Model, frozen=True, tag="task"):

@@ -87,9 +87,8 @@ class TaskPage:
                 )
                 return []
             has_unfinished = row.state not in ENDED and row.pending_children > 0
-            task = replace(
-                task, waits=TaskWaits(bool(waits.is_suspended), bool(waits.needs_cleanup), has_unfinished)
-            )
+            flags = (waits.is_suspended, waits.needs_cleanup, has_unfinished, suspensions.mailboxes_of(waits))
+            task = replace(task, waits=TaskWaits(*map(bool, flags)))
         return [task if self._format == 1 else self._with_format_2_fields(task, row), *self._parts(row)]
 
     def _task(self, row: TaskRow) -> TaskEntry:

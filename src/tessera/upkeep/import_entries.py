@@ -113,9 +113,8 @@ class _Batch:
                 if isinstance(reason, Conflict):
                     plan.conflicts |= {entry.task_id} if isinstance(entry, TaskEntry) else references(entry)
             else:
-                if not isinstance(
-                    entry, StepChunkEntry | StepInputEntry | GroupsEntry | BudgetEntry
-                ):  # mere parts
+                # These count with their step or task.
+                if not isinstance(entry, StepChunkEntry | StepInputEntry | GroupsEntry | BudgetEntry):
                     self.imported += is_new
                     self.known += not is_new
         self.tasks.close()

@@ -214,6 +214,9 @@ class Tasks:
     def _row(self, entry: TaskEntry, queue: QueueRow) -> ImportedTask:
         state, reason = self._state(entry)
         not_before = instant_or_none(entry.not_before, "not_before")
+        if entry.waits and entry.waits.awaits_message_or_budget:
+            # Either may have arrived during the export, so the task runs again to check.
+            state, reason, not_before = state if state in ENDED else READY, None, None
         due = not_before if state == READY and not_before and not_before > self._tx.now else None
         parked = reason == INPUT
         parent = self._parent(entry)

@@ -95,6 +95,9 @@ from (
   select 'task_waits row ' || w.serial, 'tasks' from task_waits w
   where not exists (select 1 from tasks t where t.serial = w.serial)
   union all
+  select 'task_messages row ' || m.serial || ' ' || m.number, 'tasks' from task_messages m
+  where not exists (select 1 from tasks t where t.serial = m.serial)
+  union all
   select 'group_members row ' || m.serial || ' ' || m.origin, 'tasks' from group_members m
   where not exists (select 1 from tasks t where t.serial = m.serial)
   union all
@@ -523,3 +526,29 @@ from json_array_elements(cast(:rows as json)) j (value)
   join tasks t on t.task_id = :task_id join tasks o on o.task_id = j.value ->> 1
   join tasks c on c.task_id = j.value ->> 2 where true
 on conflict (serial, origin) do nothing;
+
+-- name: exported_messages
+-- row: ExportedMessage
+-- A page of the messages of the tasks in the given queues (a JSON array of numbers).
+select m.serial, t.task_id, m.number, m.mailbox, m.key, m.sent_at, m.is_received, m.value
+from task_messages m join lateral (select task_id, queue from tasks where serial = m.serial offset 0) t on true
+where (m.serial, m.number) > (:serial, :number) and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+order by m.serial, m.number limit :limit;
+
+-- name: exported_budgets
+-- row: ExportedBudget
+-- A page of the tasks with a budget in the given queues (a JSON array of numbers).
+select t.serial, t.task_id, 1 as number, b.*
+from tasks t join lateral (select * from budgets where budget = t.budget offset 0) b on true
+where (t.serial, 1) > (:serial, :number::bigint) and t.serial >= :serial and t.budget is not null
+  and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint) and exists (select 1 from budgets)
+order by t.serial limit :limit;
+
+-- name: exported_step_inputs
+-- row: ExportedStepInput
+-- A page of the step inputs of the tasks in the given queues (a JSON array of numbers).
+select s.serial, t.task_id, s.number, s.key, s.input
+from steps s join lateral (select task_id, queue from tasks where serial = s.serial offset 0) t on true
+where (s.serial, s.number) > (:serial, :number) and s.input is not null
+  and t.queue in (select json_array_elements_text(cast(:queues as json))::bigint)
+order by s.serial, s.number limit :limit;

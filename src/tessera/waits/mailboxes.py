@@ -51,9 +51,8 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
             f"the task's mailbox is full, with {counts.unread:,} unread messages: send again when it has "
             "received some"
         )
-    waits = suspensions.of_tasks(tx, [task.serial]).get(task.serial)
-    awaited = suspensions.mailboxes_of(waits) if waits and waits.is_suspended else None
-    if awaited and (schema := awaited.get(request.mailbox)) and not counts.unread_here:
+    awaited = suspensions.mailboxes_of(suspensions.of_tasks(tx, [task.serial]).get(task.serial))
+    if (schema := awaited.get(request.mailbox)) and not counts.unread_here:
         input_schema.validate_input(value, schema, "value")
     key, number = request.key or runtime.new_id("m_"), counts.last + 1
     runtime.reach("send_message.read")
@@ -62,7 +61,7 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
     tx.write("insert_message", **place, sent_at=tx.now, value=value)
     data = json_text({"mailbox": request.mailbox, "number": number})
     tx.event("message_sent", task.queue, task.task_id, key_id=caller.key_id, data=data)
-    if waits is not None and (awaited is None or request.mailbox in awaited):
+    if request.mailbox in awaited:
         wakes.wake(tx, task, caller.key_id)
     runtime.reach("send_message.written")
     return MessageSent(number, rfc3339(tx.now))
@@ -72,16 +71,17 @@ class Mailboxes:
     """The mailboxes that a request of `update_waits` lists. The constructor only reads.
 
     Attributes:
-        schemas: The JSON Schema of the next message of each mailbox, or None for any value.
+        awaited: The schema of each mailbox's next message, as JSON for `suspensions.mailboxes_of`.
         messages: The next message of each mailbox that has one.
     """
 
     def __init__(self, tx: Transaction, task: TaskRow, listed: Sequence[WaitMailbox]) -> None:
-        self.schemas = {each.name: schema_text.stored(each.schema, "mailboxes: schema") for each in listed}
-        if len(self.schemas) < len(listed):
+        schemas = {each.name: schema_text.stored(each.schema, "mailboxes: schema") for each in listed}
+        if len(schemas) < len(listed):
             raise InvalidRequest("mailboxes: two mailboxes have the same name")
-        for schema in filter(None, self.schemas.values()):
+        for schema in filter(None, schemas.values()):
             input_schema.validate_schema(schema, "mailboxes: schema")
+        self.awaited = json_text(schemas) if schemas else None
         self._places = [
             SimpleNamespace(serial=task.serial, mailbox=each.name, after=each.after) for each in listed
         ]

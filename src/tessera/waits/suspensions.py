@@ -25,6 +25,6 @@ def suspended(tx: Transaction, serials: Iterable[int]) -> set[int]:
     return {serial for serial, row in of_tasks(tx, serials).items() if row.is_suspended}
 
 
-def mailboxes_of(row: WaitsRow) -> dict[str, str | None] | None:
-    """Return the schema for each mailbox that a suspended task waits for, or None if an import lost them."""
-    return None if row.awaited is None else msgspec.json.decode(row.awaited)
+def mailboxes_of(row: WaitsRow | None) -> dict[str, str | None]:
+    """Return the schema for each mailbox that a task waits for. Empty unless the task is suspended."""
+    return msgspec.json.decode(row.awaited) if row and row.is_suspended and row.awaited else {}

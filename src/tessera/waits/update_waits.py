@@ -62,7 +62,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
         event_log.note(tx, "failures_reset", task, caller.key_id)
     if request.suspend or request.children or questions.new:
         attempt = task.attempts if request.suspend else None
-        awaited = suspensions.FOR_BUDGET if shortage else json_text(mailboxes.schemas)
+        awaited = suspensions.FOR_BUDGET if shortage else mailboxes.awaited
         cleanup = int(request.needs_cleanup)
         tx.write("save_waits", serial=task.serial, attempt=attempt, needs_cleanup=cleanup, awaited=awaited)
     if request.suspend:
@@ -70,7 +70,7 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
             _suspend(tx, caller.key_id, after, request, waits, question)
         else:
             shortage.ask(tx, runtime.new_id("q_"))
-            _delay(tx, caller.key_id, after, DELAY_SECONDS_MAX if shortage.is_spent else 0)
+            _delay(tx, caller.key_id, after, shortage.wait_seconds)
         cancelled_jobs.request_stop(tx, running, {task.serial: task}, caller.key_id)
     elif after != task:
         tasks.save(tx, transitions.revised(after))

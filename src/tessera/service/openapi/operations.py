@@ -7,7 +7,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera.files.models import OCTETS
-from tessera.queue.models import ListEvents
+from tessera.service.event_stream import Followed
 from tessera.service.openapi.examples import Examples
 from tessera.service.openapi.responses import JSON, Responses
 from tessera.service.openapi.schemas import Schema, Schemas, prose
@@ -75,7 +75,7 @@ class Operations:
             found.append(self._parameter(row, "header", fields[row.header], row.needs_header))
         if row.answer_body == "bytes":
             found += [_header(name, text) for name, text in _CONDITIONS.items()]
-        if row.ask is ListEvents:
+        if issubclass(row.ask, Followed):
             found.append(_header("Last-Event-ID", _LAST_EVENT))
         return found
 

@@ -16,6 +16,7 @@ from tessera.service.openapi.examples import Examples
 from tessera.service.openapi.schemas import PROBLEM, Schema, Schemas, pointer, prose
 from tessera.service.responses import REPLAYED_RESULTS
 from tessera.surface import Row
+from tessera.transcripts.models import ReadStream
 
 JSON: Final = "application/json"
 PROBLEM_JSON: Final = "application/problem+json"
@@ -43,9 +44,18 @@ _OPTIONAL_HEADERS: Final = {
     name: {"description": text, "schema": schema} for name, (text, schema) in HEADERS.items()
 }
 _ANYTHING: Final[Schema] = {"description": "The raw content, if it was stored as JSON."}
-_EVENT_STREAM: Final = (
-    'id: 7\nevent: enqueued\ndata: {"seq":7,"type":"enqueued","queue":"review","task_id":"t_…",…}\n\n'
-)
+# By request type, the description and an example of its server-sent events.
+_EVENT_STREAMS: Final[dict[type, tuple[str, str]]] = {
+    ListEvents: (
+        "With `follow`, one server-sent event per `Event`.",
+        'id: 7\nevent: enqueued\ndata: {"seq":7,"type":"enqueued","queue":"review","task_id":"t_…",…}\n\n',
+    ),
+    ReadStream: (
+        "With `follow`, one server-sent event per `StreamEvent`, and then `end` with the task's final state.",
+        'id: 7.0.t_…\nevent: chunk\ndata: {"type":"chunk","data":"Hello",…}\n\n'
+        'event: end\ndata: {"state":"done"}\n\n',
+    ),
+}
 
 
 def headers(*names: str) -> dict[str, Any]:
@@ -127,14 +137,9 @@ class Responses:
         schema = self._schemas.for_response(result_models)
         example = Examples(self._schemas.definitions).for_response(schema)
         content: dict[str, Any] = {JSON: {"schema": schema, "example": example}}
-        if row.ask is ListEvents:
-            content[EVENTS] = {
-                "schema": {
-                    "type": "string",
-                    "description": "With `follow`, one server-sent event per `Event`.",
-                },
-                "example": _EVENT_STREAM,
-            }
+        if row.ask in _EVENT_STREAMS:
+            description, events = _EVENT_STREAMS[row.ask]
+            content[EVENTS] = {"schema": {"type": "string", "description": description}, "example": events}
         found = {HTTPStatus(row.status): {"description": text, "headers": headers(), "content": content}}
         for kind in REPLAYED_RESULTS:
             if issubclass(kind, row.answer) and row.status != HTTPStatus.OK:

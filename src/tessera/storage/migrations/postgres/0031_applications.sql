@@ -14,7 +14,7 @@ create unique index task_messages_by_key on task_messages (serial, key);
 create index task_messages_by_mailbox on task_messages (serial, mailbox, number);
 create index task_messages_unread on task_messages (serial, mailbox, number) where is_received = 0;
 
--- The mailboxes that a suspended task waits for, as JSON (see waits/suspensions.py). Null if that is unknown.
+-- What a suspended task waits for, if that is a mailbox or its budget, as JSON (see waits/suspensions.py).
 alter table task_waits add column awaited text;
 
 -- The budget of a workflow. Each approval adds `usd` or `tokens` to what is allowed. `question_id` is the open request.
