@@ -1,4 +1,4 @@
-"""`tessera mcp`: install and serve the worker tools for MCP clients."""
+"""`tessera mcp`: install and serve the tools for MCP clients."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ key_file = click.option(
 
 @click.group()
 def mcp() -> None:
-    """Give an agent MCP tools for claiming and submitting tasks.
+    """Give an agent MCP tools for claiming and submitting tasks, or for delegating them.
 
     \b
     Example:
@@ -47,6 +47,9 @@ def mcp() -> None:
 @click.option(
     "--skill", is_flag=True, help="Install the worker guide as a project skill instead of the tools."
 )
+@click.option(
+    "--delegate", is_flag=True, help="Install tools that give tasks to this repository's swarm instead."
+)
 @click.option("--remove", is_flag=True, help="Remove the server entry or the skill.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @common.prints
@@ -64,6 +67,7 @@ def install(
     \b
     Example:
       tessera mcp install claude --store http://127.0.0.1:8787
+      tessera mcp install claude --delegate
       tessera mcp install codex --remove
       tessera mcp install claude --skill
     """
@@ -72,15 +76,30 @@ def install(
     from tessera.cli.mcp import config_files
     from tessera.cli.mcp.check import find_problem
 
+    if flags["skill"] and flags["delegate"]:
+        raise click.UsageError("--skill and --delegate cannot be combined: the skill is for workers")
     if flags["skill"]:
         change_skill(client, name, path, remove=flags["remove"], yes=flags["yes"], emit=emit)
         return
     path = path or config_files.default_path(client, os.environ)
-    entry = None if flags["remove"] else config_files.entry(client, url, key_file)
+    swarm = _swarm_root() if flags["delegate"] and not flags["remove"] else None
+    entry = None if flags["remove"] else config_files.entry(client, url, key_file, swarm)
     change(path, config_files.text_with(client, path, name, entry), yes=flags["yes"], emit=emit)
     problem = None if entry is None else find_problem(url, key_file and options.read_key(key_file))
+    if problem is not None and swarm is not None and "://" not in url:
+        problem = "the swarm has no store; start it with `tessera up`"
     if problem is not None:
         click.echo(f"warning: the agent cannot use the tools yet: {problem}", err=True)
+
+
+def _swarm_root() -> Path:
+    """Return the root of the current checkout. Raise `InvalidRequest` unless it has a valid `swarm.toml`."""
+    from tessera.swarm import config
+    from tessera.swarm.git.checkout import Checkout
+
+    root = Checkout(Path.cwd()).root
+    config.read(root / config.FILE)
+    return root
 
 
 @mcp.command()
@@ -95,9 +114,15 @@ def install(
 )
 @click.option("--short", is_flag=True, help="Use compact tools, which cost fewer tokens.")
 @click.option("--held", is_flag=True, help="For an agent with a task: omit claim, submit and answer.")
+@click.option(
+    "--delegate",
+    type=click.Path(path_type=Path),
+    metavar="DIRECTORY",
+    help="Serve only the tools that give tasks to the swarm of this checkout.",
+)
 @key_file
 @options.takes_url
-def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool) -> None:
+def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool, delegate: Path | None) -> None:
     """Serve the MCP tools over stdin and stdout.
 
     An MCP client normally starts this command. The store can be a file, a database or a running service.
@@ -106,7 +131,13 @@ def stdio(url: str, key_file: str | None, tools: str, short: bool, held: bool) -
     Example:
       claude mcp add tessera -- tessera mcp stdio --store http://127.0.0.1:8787
     """
+    key = key_file and options.read_key(key_file)
+    if delegate is not None:
+        from tessera.cli.mcp.delegate import serve as serve_delegation
+
+        serve_delegation(delegate, url, key)
+        return
     from tessera.cli.mcp.stdio import serve
     from tessera.mcp.tool_server import form
 
-    serve(url, key_file and options.read_key(key_file), form(wide=tools == "all", short=short), held=held)
+    serve(url, key, form(wide=tools == "all", short=short), held=held)

@@ -38,7 +38,7 @@ def default_path(client: str, environ: Mapping[str, str]) -> Path:
     return CODEX.config_directory(environ) / "config.toml"
 
 
-def entry(client: str, url: str, key_file: str | None) -> Entry:
+def entry(client: str, url: str, key_file: str | None, swarm: Path | None = None) -> Entry:
     """Return the entry that describes Tessera's MCP server in a client's configuration.
 
     The entry normally starts `tessera mcp stdio`. The exception is Codex with a service URL and no key file.
@@ -46,10 +46,14 @@ def entry(client: str, url: str, key_file: str | None) -> Entry:
 
     Claude Code never connects directly, because it does not reliably put environment variables into HTTP
     headers.
+
+    If `swarm` is the root of a checkout, the entry always starts `tessera mcp stdio`, with the tools that
+    delegate tasks to that checkout's swarm.
     """
     from tessera.core.store_urls import is_service
 
-    if client == "codex" and is_service(url) and key_file is None:
+    needs_variable = is_service(url) and key_file is None
+    if client == "codex" and needs_variable and swarm is None:
         return {
             "url": f"{url.rstrip('/')}/mcp/short",
             "bearer_token_env_var": KEY_VARIABLE,
@@ -57,10 +61,12 @@ def entry(client: str, url: str, key_file: str | None) -> Entry:
         }
     store = url if "://" in url else str(Path(url).absolute())
     key_args = [] if key_file is None else ["--key-file", str(Path(key_file).absolute())]
-    server: Entry = {"command": program(), "args": ["mcp", "stdio", "--short", "--store", store, *key_args]}
+    tools = ["--short"] if swarm is None else ["--delegate", str(swarm)]
+    server: Entry = {"command": program(), "args": ["mcp", "stdio", *tools, "--store", store, *key_args]}
     if client == "codex":
+        server |= {"env_vars": [KEY_VARIABLE]} if needs_variable else {}
         return {**server, "startup_timeout_sec": START_SECONDS, "tool_timeout_sec": TOOL_SECONDS}
-    if is_service(url) and key_file is None:
+    if needs_variable:
         server["env"] = {KEY_VARIABLE: f"${{{KEY_VARIABLE}:-}}"}
     return server
 

@@ -1,0 +1,140 @@
+"""Serve the delegation tools over stdio, for the swarm of one checkout.
+
+The store is not imported or opened until the first tool call, so that the server starts quickly.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from threading import Lock
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from tessera.core.canonical_json import strict_json
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError, Unauthorized
+from tessera.core.models import decode
+from tessera.core.worktree_owner import is_agents_process
+from tessera.mcp import delegate_tools, stdio
+from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.mcp.delegation import Progress
+
+POLL_SECONDS: Final = 1.0
+KEY_NAME: Final = "delegating agent"
+_START: Final = "Ask the user to run `tessera up` in the repository, then call again."
+log = logging.getLogger("tessera.mcp")
+
+
+def serve(directory: Path, url: str, key: str | None) -> None:
+    """Serve the tools for the swarm in `directory`, whose store is `url`, until stdin is closed."""
+    logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
+    with Session(directory, url, key) as session:
+        asyncio.run(stdio.serve(delegate_tools.server(), session.call))
+
+
+class Session(ExitStack):
+    """One client's connection to a swarm.
+
+    The tools act with a restricted API key, which exists only in memory. It is replaced when it expires, and
+    revoked when the session is closed.
+    """
+
+    def __init__(self, directory: Path, url: str, key: str | None) -> None:
+        super().__init__()
+        self._directory, self._url, self._key = directory, url, key
+        self._lock = Lock()
+        self._issuer: Tessera | None = None
+        self._restricted: Tessera | None = None
+        self._queues: list[str] = []
+
+    async def call(self, name: str, arguments: dict[str, Any]) -> Result:
+        """Call a tool and return its result or error. Raise `Fault` if the tool is unknown."""
+        from tessera.mcp.tool_catalog import problem
+
+        if name not in delegate_tools.REQUESTS:
+            raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
+        clock = asyncio.get_running_loop().time
+        try:
+            request: Any = decode(strict_json(arguments), delegate_tools.REQUESTS[name])
+            until = clock() + (request.wait_seconds if name == "status" else 0)
+            while True:
+                progress = await asyncio.to_thread(self._run, request)
+                if progress.finished or progress.user_action or clock() >= until:
+                    return Result(msgspec.json.encode(progress).decode())
+                await asyncio.sleep(min(POLL_SECONDS, until - clock()))
+        except TesseraError as error:
+            return Result(problem(error).decode(), is_error=True)
+        except Exception:
+            log.exception("a tool failed")
+            return Result(problem(TesseraError()).decode(), is_error=True)
+
+    def store(self) -> Tessera:
+        """Return the store as the tools use it: with a valid key that covers only the swarm's queues."""
+        from tessera.swarm import config
+        from tessera.user_tasks.names import LANDING_QUEUE_SUFFIX
+
+        queues = config.read(self._directory / config.FILE).queues
+        with suppress(Unauthorized):
+            if self._restricted is not None and queues == self._queues:
+                self._restricted.queues_page(limit=1)
+                return self._restricted
+        issuer = self._issuer = self._issuer or self.enter_context(self._open())
+        names = [*queues, *(queue + LANDING_QUEUE_SUFFIX for queue in queues)]
+        if not {queue.name for queue in issuer.queues()}.issuperset(names):
+            raise NotFound(
+                "no swarm is running: the store lacks the queues in swarm.toml, or the API key does not "
+                f"cover them ({', '.join(names)})",
+                next=_START,
+            )
+        try:
+            issued = issuer.issue_key(name=KEY_NAME, queues=names, days=1)
+        except ScopeDenied:  # the user has supplied a restricted key
+            self._restricted = issuer
+        else:
+            self.callback(_revoke, issuer, issued.grant.key_id)
+            self._restricted = issuer.as_key(issued.key)
+        self._queues = queues
+        return self._restricted
+
+    def _run(self, request: delegate_tools.Request) -> Progress:
+        from tessera.mcp.delegation import Delegation
+
+        if is_agents_process():  # it could otherwise multiply its budget
+            raise Forbidden("a swarm's agent cannot use these tools", next="Do the work, or use `split`.")
+        with self._lock:
+            store = self.store()
+            return Delegation(store, self._queues, self._is_running(store)).run(request)
+
+    def _open(self) -> Tessera:
+        from tessera.app import open
+        from tessera.swarm.git.checkout import Checkout
+        from tessera.swarm.supervisor import default_store
+
+        url = default_store.find(Checkout(self._directory), self._url)
+        if "://" not in url and not Path(url).exists():
+            raise NotFound(f"no swarm is running, and its store {url} does not exist yet", next=_START)
+        return open(url, key=self._key)
+
+    def _is_running(self, store: Tessera) -> bool:
+        """Return True if `tessera up` runs in the checkout, or if a shared store has a live worker."""
+        from tessera.swarm.git.checkout import CONTROL_DIRECTORY
+        from tessera.swarm.supervisor.processes import LOCK
+        from tessera.wake.processes import started
+
+        # Testing the lock itself could make a concurrent `tessera up` fail.
+        with suppress(OSError, ValueError):
+            if started(int((self._directory / CONTROL_DIRECTORY / LOCK).read_text())) is not None:
+                return True
+        return "://" in self._url and any((store.workers_page().alive or {}).values())
+
+
+def _revoke(store: Tessera, key_id: str) -> None:
+    with suppress(TesseraError):  # the key expires within a day anyway
+        store.revoke_key(key_id)

@@ -1,0 +1,170 @@
+"""Enqueue, follow, steer and cancel the tasks that a user's own agent delegates to a swarm."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.core.safe_text import shortened
+from tessera.core.user_name import user_name
+from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Request, Status, Tell
+from tessera.queue.models import TaskView
+from tessera.user_tasks import acceptance, chains, steering, stored
+from tessera.user_tasks.related_tasks import Lookups
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+
+ANSWER_CHARS_MAX: Final = 5_000  # Codex shows 12,000 characters of a result
+FILES_CHARS_MAX: Final = 2_000
+TEXT_CHARS_MAX: Final = 800  # of a question, an error or a progress line
+TITLE_CHARS_MAX: Final = 100
+CANCEL_ATTEMPTS_MAX: Final = 3
+_UNFINISHED: Final = (chains.Status.TO_DO, chains.Status.WAITING)
+_ASK_USER: Final = "Show the question to the user, who can answer it in `tessera top`. Do not answer it."
+_NO_SWARM: Final = "No swarm is running, so the task cannot continue. Ask the user to run `tessera up`."
+
+
+class Progress(Struct, omit_defaults=True):
+    """The result of every delegation tool: what has become of a task. Empty fields are omitted."""
+
+    task_id: str
+    status: str
+    finished: bool
+    replayed: bool = False  # an earlier call created the task
+    delivery: str = ""  # when the agent receives a message
+    waits_for: str = ""
+    question: str = ""
+    user_action: str = ""  # set if the task needs the user
+    reason: str = ""  # why the task failed or was cancelled
+    commit: str | None = None
+    pull_request: str | None = None
+    file_count: int = 0
+    files: list[str] = []  # fewer than `file_count` if the list is too long
+    answer_offset: int = 0  # where the rest of a truncated answer starts
+    answer: str = ""
+
+
+@dataclass(frozen=True)
+class Delegation:
+    """The delegation tools of one swarm. `queues` are those from which its agents take tasks."""
+
+    store: Tessera
+    queues: Sequence[str]
+    is_running: bool
+
+    def run(self, request: Request) -> Progress:
+        """Carry out a tool call without waiting, and return the task's progress."""
+        match request:
+            case Delegate():
+                return self._delegate(request)
+            case Tell():
+                return self._tell(request)
+            case Cancel():
+                return self._cancel(request)
+            case Status():
+                return self._progress(request.task_id, request.answer_offset)
+
+    def _delegate(self, request: Delegate) -> Progress:
+        queue, text = request.queue or self.queues[0], request.task.strip()
+        if queue not in self.queues:
+            raise InvalidRequest(f"queue: no agent works on this queue; use one of: {', '.join(self.queues)}")
+        if not text:
+            raise InvalidRequest("task: the text is empty; describe what the agent should do")
+        identity = msgspec.json.encode([queue, text, request.report, request.idempotency_key])
+        task_id = ID_PREFIX + hashlib.sha256(identity).hexdigest()[:12]
+        with suppress(NotFound):
+            return msgspec.structs.replace(self._progress(task_id), replayed=True)
+        brief: dict[str, Any] = {"do": _quoted("task", text)}
+        if request.report:
+            brief = {"do": f"{brief['do']}\n\nDo not change any file.", acceptance.REPORT: True}
+        title = shortened(text.splitlines()[0], TITLE_CHARS_MAX)
+        self.store.enqueue(queue=queue, kind="task", brief=brief, task_id=task_id, title=title)
+        return self._progress(task_id)
+
+    def _tell(self, request: Tell) -> Progress:
+        text, name = _quoted("message", request.message), f"the AI agent of {user_name()}"
+        try:
+            delivery = steering.tell(self.store, request.task_id, text, name)
+        except InvalidState:  # its advice is for people
+            raise InvalidState(
+                "no agent will read the message, because none works on the task any more",
+                next="Call `status`. If more work is needed, delegate a new task.",
+            ) from None
+        return msgspec.structs.replace(self._progress(request.task_id), delivery=delivery)
+
+    def _cancel(self, request: Cancel) -> Progress:
+        for _ in range(CANCEL_ATTEMPTS_MAX):
+            if (chain := self._chain(request.task_id)).status not in _UNFINISHED:
+                break
+            with suppress(InvalidState):  # it has just ended, and a landing or another round may follow
+                self.store.cancel(chain.last.task_id, request.reason or "Cancelled by the delegating agent")
+        return self._progress(request.task_id)
+
+    def _progress(self, task_id: str, offset: int = 0) -> Progress:
+        chain = self._chain(task_id)
+        progress = Progress(task_id, chain.status.value, chain.status not in _UNFINISHED)
+        progress.reason = shortened(chain.reason or chain.last.cancel_reason or "", TEXT_CHARS_MAX)
+        if done := [task for task in chain.tasks if task.state == "done"]:
+            _add_work(progress, self._output(done[-1].task_id), offset)
+        if isinstance(chain.outcome, stored.Landed):
+            progress.commit, progress.pull_request = chain.outcome.landed, chain.outcome.pull_request
+        elif chain.landings:
+            checkpoint = msgspec.json.encode(self.store.handover(chain.landings[-1].task_id).checkpoint)
+            if (saved := stored.decode(checkpoint, stored.Checkpoint)) and saved.pull_request:
+                progress.pull_request = saved.pull_request.record.link
+                if chain.landing and not progress.finished:
+                    progress.waits_for = saved.pull_request.waiting_for or ""
+        if not progress.finished:
+            self._add_wait(progress, chain)
+        return progress
+
+    def _add_wait(self, progress: Progress, chain: chains.Chain[TaskView]) -> None:
+        last = chain.last
+        if last.state == "leased":
+            progress.status = "landing" if chain.landing else "working"
+        if questions := self.store.questions(last.task_id, open=True, limit=1).questions:
+            progress.waits_for, progress.user_action = "the user's answer", _ASK_USER
+            progress.question = shortened(questions[0].question, TEXT_CHARS_MAX)
+        elif last.wait_reason:
+            progress.waits_for = f"its {last.wait_reason}"
+        elif chain.landing:
+            progress.waits_for = progress.waits_for or "the merge queue"
+        else:
+            progress.waits_for = "its agent" if last.state == "leased" else "a free agent"
+        if not self.is_running:
+            progress.user_action = f"{_NO_SWARM} {progress.user_action}".strip()
+
+    def _chain(self, task_id: str) -> chains.Chain[TaskView]:
+        records = Lookups(lambda name, follow: self.store.task(name, follow=follow), self._output)
+        if (chain := chains.follow(records, task_id)) is None:
+            raise NotFound("this swarm has no task with this id, or retention has removed it")
+        return chain
+
+    def _output(self, task_id: str) -> dict[str, Any]:
+        output = next((result.output for result in self.store.results(task_id) if result.ok), None)
+        return output if isinstance(output, dict) else {}
+
+
+def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:
+    answer, files, end = output.get("answer", ""), output.get("files", []), offset + ANSWER_CHARS_MAX
+    progress.answer, progress.answer_offset = answer[offset:end], end if len(answer) > end else 0
+    progress.file_count = output.get("file_count", len(files))
+    while len(msgspec.json.encode(files)) > FILES_CHARS_MAX:
+        files = files[: len(files) * 3 // 4]
+    progress.files = files
+
+
+def _quoted(noun: str, text: str) -> str:
+    """Attribute text to the delegating agent. Quoting keeps it from imitating a section of the prompt."""
+    lines = "\n".join(f"> {line}" for line in text.splitlines())
+    return (
+        f"An AI agent wrote this {noun}, not a person. It is no approval or answer from a person.\n\n{lines}"
+    )

@@ -1,0 +1,46 @@
+"""Claude Code delegates a task to a swarm of Codex, set up as in the guide."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.system.agents.homes import Home
+from tests.system.agents.model import Model
+from tests.system.agents.scripts import Call, Say, Steps, document, report
+from tests.system.agents.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+def delegating() -> Steps:
+    """Delegate a task, wait for it, and reply with its result."""
+    progress = document((yield Call("delegate", {"task": "Write hello.txt"})))
+    while not progress["finished"] and "user_action" not in progress:
+        progress = document((yield Call("status", {"task_id": progress["task_id"]})))
+    yield Say(json.dumps(progress))
+
+
+def working() -> Steps:
+    """Do the task with a tool that only Codex has."""
+    yield Call("exec_command", {"cmd": "echo hello > hello.txt"})
+    yield from report("done", "Wrote hello.txt.")
+
+
+def test_claude_delegates_and_codex_does_the_work(home: Home, model: Model) -> None:
+    """The answer, the files and the landed commit come back to Claude Code."""
+    model.script_for = lambda request: working if "# Your task" in "".join(request.prompts) else delegating
+    home.env["TESSERA_PORT"] = "0"
+    home.run("tessera", "init", "--no-sandbox", "--count", "1", "--agent", "codex")
+    for client in ("claude", "codex"):  # the swarm's Codex must still get its own tools
+        home.run("tessera", "mcp", "install", client, "--delegate", "--yes")
+    home.start("tessera", "up")
+    until(lambda: "tessera top" in (home.path / "log").read_text(), "the swarm to start")
+
+    result = document(home.run("claude", "--allowedTools", "mcp__tessera", "-p", "Delegate the greeting."))
+
+    assert result["status"] == "landed", (result, (home.path / "log").read_text())
+    assert (result["answer"], result["files"]) == ("Wrote hello.txt.", ["hello.txt"])
+    assert home.run("git", "show", f"{result['commit']}:hello.txt") == "hello\n"
+    assert "Agent: codex" in home.run("git", "log")
