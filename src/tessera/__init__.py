@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from tessera.app import doctor, migrate_store, new_epoch, open, restore, serve
     from tessera.client import AsyncClient, Client
     from tessera.core.errors import TaskFailed, TesseraError
-    from tessera.durable import App, Handle, SyncTaskContext, Task, TaskContext
+    from tessera.durable import App, CodingAgent, Handle, SyncTaskContext, Task, TaskContext
     from tessera.library import Tessera
     from tessera.worker import Worker
 
@@ -29,6 +29,7 @@ __all__ = [
     "App",
     "AsyncClient",
     "Client",
+    "CodingAgent",
     "Handle",
     "SyncTaskContext",
     "Task",
@@ -50,6 +51,7 @@ _MODULE_OF = {
     "App": "tessera.durable",
     "AsyncClient": "tessera.client",
     "Client": "tessera.client",
+    "CodingAgent": "tessera.durable",
     "Handle": "tessera.durable",
     "SyncTaskContext": "tessera.durable",
     "Task": "tessera.durable",

@@ -16,6 +16,7 @@ from __future__ import annotations
 from tessera.core.errors import TaskFailed
 from tessera.core.plain_json import InvalidValue
 from tessera.durable.app import App
+from tessera.durable.coding_agents import Check, CodingAgent, Work
 from tessera.durable.context import SyncTaskContext, TaskContext, current_context, emit, record_cost
 from tessera.durable.errors import ApprovalTimeout, CodeChanged, InvalidMessage, MessageTimeout
 from tessera.durable.handle import Handle
@@ -28,7 +29,9 @@ from tessera.durable.usage import idempotency_key
 __all__ = [
     "App",
     "ApprovalTimeout",
+    "Check",
     "CodeChanged",
+    "CodingAgent",
     "Handle",
     "InvalidMessage",
     "InvalidValue",
@@ -39,6 +42,7 @@ __all__ = [
     "Task",
     "TaskContext",
     "TaskFailed",
+    "Work",
     "current_context",
     "emit",
     "idempotency_key",

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import Any, Final, NoReturn, TypeVar
 
 from tessera.core.errors import StaleLease
@@ -127,7 +128,7 @@ class Execution:
             if chunk is not None and key not in history.streamed:
                 history.append(events.Emitted(key), name)
             if key in history.streamed and not self.policy.is_dry_run:
-                self.journal.stream.add(digest(self.journal.scope, key)[:12], name, chunk)
+                self.journal.stream.add(_stream_id(self.journal.scope, key), name, chunk)
 
     def add_prices(self, usage: Usage) -> None:
         """Complete the costs in `usage`, and warn if the task's budget cannot count some."""
@@ -246,3 +247,8 @@ class Execution:
 
     def _submit(self, request: Coroutine[Any, Any, T]) -> Future[T]:
         return unobserved().run(asyncio.run_coroutine_threadsafe, request, self.worker.loop)
+
+
+@lru_cache(maxsize=1_024)
+def _stream_id(scope: str, key: str) -> str:
+    return digest(scope, key)[:12]

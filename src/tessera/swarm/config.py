@@ -15,6 +15,7 @@ from msgspec import Meta, Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
+from tessera.core.names import SWARM_QUEUE
 from tessera.core.text_decoding import decoded
 from tessera.core.toml_documents import parse_toml
 from tessera.swarm import hosts
@@ -22,7 +23,7 @@ from tessera.swarm.forge_address import Address
 from tessera.swarm.permissions.rules import Rules
 
 FILE: Final = "swarm.toml"
-DEFAULT_QUEUE: Final = "tasks"
+DEFAULT_QUEUE: Final = SWARM_QUEUE
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
 _NETWORK_HINT: Final = ': use "open", "none" or a list of hosts, such as ["pypi.org", "localhost:5432"]'
 _LIKE_A_TOKEN: Final = re.compile(r"gh[opsu]_\w{30}|github_pat_\w{30}|[0-9a-f]{40}")

@@ -18,18 +18,19 @@ from tessera.swarm.attestation.attester import Attester
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import destinations
+from tessera.swarm.landing import called_checks, destinations
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Pipeline, Stage, Target
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
-from tessera.swarm.lifecycle import sharing, tasks
+from tessera.swarm.lifecycle import sharing, tasks, workflow_budget
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.review.loader import review_stage
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.user_tasks.calls import CHECK_KIND
 from tessera.worker import Context, Worker
 from tessera.worker.reports import Listener
 
@@ -106,7 +107,10 @@ def create_worker(
     def land(lease: Lease, context: Context) -> Any:
         turns.claimed()
         with recording.attempt(context, known_secrets.of_worker(spec)):
-            return pipeline(lease, context)
+            if lease.kind == CHECK_KIND:
+                return called_checks.run(repository, checker, context, say)
+            has_reviewer = spec.review.program or spec.review.command
+            return (has_reviewer and workflow_budget.pause(context)) or pipeline(lease, context)
 
     reconcile_at_us = 0
 

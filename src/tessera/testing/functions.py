@@ -68,7 +68,7 @@ class Functions:
             call = task.parameters.signature.bind_partial()
             call.arguments.update(arguments)
             call.apply_defaults()
-            fake = _fake(self._tasks[task.name], call.args, call.kwargs)
+            fake = fake_call(self._tasks[task.name], call.args, call.kwargs)
             function = self._typed(fake, f"task {task.name}", task.parameters.result_type[0])
         else:
             function = partial(task.parameters.call, arguments, context)
@@ -93,7 +93,7 @@ class Functions:
         if not (keys := [key for key in self._steps if key in (name, function.func)]):
             return function
         self._used_steps.update(keys)
-        fake = _fake(self._steps[keys[0]], function.args, function.keywords)
+        fake = fake_call(self._steps[keys[0]], function.args, function.keywords)
         if (hint := values.return_hint(function)) is Any:
             return fake
         return self._typed(fake, f"step {name!r}", hint)
@@ -201,7 +201,7 @@ class Functions:
         return self.violation
 
 
-def _fake(fake: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[Any]:
+def fake_call(fake: Any, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> partial[Any]:
     """Turn a fake into a callable. The fake is a function, an exception to raise or a value to return."""
     if isinstance(fake, BaseException) or (isinstance(fake, type) and issubclass(fake, BaseException)):
         return partial(_raise, fake)

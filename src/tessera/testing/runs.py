@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any, TypeVar
 
 from tessera.core.names import DEFAULT_MAILBOX
@@ -15,6 +16,7 @@ from tessera.durable.task import Task
 from tessera.library import Tessera
 from tessera.testing import World, temporary_store
 from tessera.testing.answers import Approvals
+from tessera.testing.fake_agents import FakeAgents
 from tessera.testing.functions import Functions
 from tessera.testing.simulation import FOLLOW_UP_ROUNDS, WORKER_SETTINGS, Simulation, TaskRun
 from tessera.worker import Worker
@@ -32,6 +34,8 @@ def run_task(
     fake_steps: Mapping[Any, Any] | None = None,
     fake_tasks: Mapping[Task[..., Any], Any] | None = None,
     send_messages: Sequence[Any] | Mapping[str, Sequence[Any]] = (),
+    fake_agent: Any = None,
+    fake_check: Any = True,
     check_replay: bool = True,
     **kwargs: Any,
 ) -> TaskRun[R]:
@@ -54,6 +58,9 @@ def run_task(
         fake_steps: Fakes for steps, by the step's name or by its function.
         fake_tasks: Fakes for child tasks and enqueued tasks, by task. A fake gets no `context` argument.
         send_messages: The messages that the task can receive: a list, or a list for each mailbox by name.
+        fake_agent: A fake for coding agents, which gets the prompt and gives the output. If it raises an
+            exception, the agent gives up.
+        fake_check: A fake for `Work.check`, which gets the work's prompt and tells whether it passes.
         check_replay: After a task with steps finishes, replay it as a worker would after a crash.
             The replay must run no step and return the same result.
         **kwargs: The task's keyword arguments.
@@ -74,8 +81,10 @@ def run_task(
         "fake_steps": fake_steps,
         "fake_tasks": fake_tasks,
         "check_replay": check_replay,
+        "send_messages": send_messages,
+        "fake_agent": fake_agent,
+        "fake_check": fake_check,
     }
-    options["send_messages"] = send_messages
     return _run("run_task", run_task_async(task, *args, approvals=approvals, **(kwargs | options)))
 
 
@@ -87,6 +96,8 @@ async def run_task_async(
     fake_steps: Mapping[Any, Any] | None = None,
     fake_tasks: Mapping[Task[..., Any], Any] | None = None,
     send_messages: Sequence[Any] | Mapping[str, Sequence[Any]] = (),
+    fake_agent: Any = None,
+    fake_check: Any = True,
     check_replay: bool = True,
     **kwargs: Any,
 ) -> TaskRun[R]:
@@ -98,6 +109,9 @@ async def run_task_async(
         approvals: The answers to questions, as a list, a dict or a function.
         fake_steps: Fakes for steps, by the step's name or by its function.
         fake_tasks: Fakes for child tasks and enqueued tasks, by task.
+        send_messages: The messages that the task can receive.
+        fake_agent: A fake for coding agents, which gets the prompt and gives the output.
+        fake_check: A fake for `Work.check`.
         check_replay: Replay each finished task that has steps. The replay must run no step and return the
             same result.
         **kwargs: The task's keyword arguments.
@@ -115,19 +129,22 @@ async def run_task_async(
     fakes = {child.name: fake for child, fake in (fake_tasks or {}).items()}
     world = World()
     with temporary_store(world) as store, _under_test(task.app, store):
-        simulation = Simulation(
-            store, world, approvals, Functions(fake_steps or {}, fakes, replay=check_replay)
-        )
+        functions = Functions(fake_steps or {}, fakes, replay=check_replay)
+        simulation = Simulation(store, world, approvals, functions)
+        agents = FakeAgents(fake_agent, fake_check, partial(setattr, functions, "violation"))
         task_id = task.enqueue(*args, **kwargs).task_id
         mailboxes = send_messages if isinstance(send_messages, Mapping) else {DEFAULT_MAILBOX: send_messages}
         for mailbox, value in ((name, value) for name, sent in mailboxes.items() for value in sent):
             task.handle(task_id).send(value, mailbox=mailbox)
         queues = dict.fromkeys([*task.app.queues, store.task(task_id).queue])
         worker = task.app.worker(queues, listener=simulation, **WORKER_SETTINGS)
+        agents.serve(worker)
         for schedule in store.schedules():
             store.remove_schedule(schedule.name)
         run = await simulation.run(worker, task_id, FOLLOW_UP_ROUNDS)
-        return replace(run, result=task.handle(task_id)._result())
+        return replace(
+            run, result=task.handle(task_id)._result(), prompts=agents.prompts, landed=agents.landed
+        )
 
 
 def run_handler(

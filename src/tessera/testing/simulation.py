@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, Generic, TypeVar
 
 import msgspec
@@ -41,6 +41,8 @@ class TaskRun(Generic[R]):
         cost_usd: The total cost that was reported.
         elapsed_seconds: The time that passed on the fake clock.
         enqueued: The tasks started with `context.enqueue`, each with its `kind`, `brief` and `state`.
+        prompts: The prompts that coding agents got, in order.
+        landed: The titles of the agents' work that has landed, in order.
     """
 
     result: R
@@ -50,6 +52,8 @@ class TaskRun(Generic[R]):
     cost_usd: float
     elapsed_seconds: float
     enqueued: list[models.TaskView]
+    prompts: list[str] = field(default_factory=list)
+    landed: list[str] = field(default_factory=list)
 
     @property
     def step_names(self) -> list[str]:

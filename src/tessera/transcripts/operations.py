@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
 from types import SimpleNamespace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import astuple, replace
 
@@ -12,9 +13,11 @@ from tessera.access.grants import Caller
 from tessera.core import limits, text_sizes
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
+from tessera.core.names import CALL_KIND, LANDING_KIND
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
-from tessera.queue import leases, tasks
+from tessera.lineage import lineages
+from tessera.queue import handover, leases, tasks
 from tessera.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 from tessera.transcripts.models import (
@@ -25,6 +28,10 @@ from tessera.transcripts.models import (
     TranscriptEntry,
 )
 from tessera.transcripts.rows import TranscriptEnd, TranscriptRow
+
+_COPIED_CHARS_MAX: Final = (
+    limits.TRANSCRIPT_ENTRY_BYTES_MAX // 8
+)  # in one entry, with room for JSON's escapes
 
 
 class Text(NamedTuple):
@@ -56,11 +63,35 @@ def append_transcript(
         )
     new = request.entries[end.number + 1 - request.first_number :]
     rows = rows_after(tx, task, end, [Text(*astuple(entry)) for entry in new])
+    copies = _for_workflow(tx, task, rows) if task.parent and task.kind in (CALL_KIND, LANDING_KIND) else []
     runtime.reach("append_transcript.read")
 
-    write(tx, rows, rows)
+    write(tx, [*rows, *copies], [*rows, *trim_points(copies)])
     runtime.reach("append_transcript.written")
     return TranscriptAppended(task.attempts, end.number + len(rows))
+
+
+def _for_workflow(tx: Transaction, task: TaskRow, rows: Sequence[TranscriptRow]) -> list[TranscriptRow]:
+    """Return the entries that copy a coding agent's messages to the stream of the workflow that called it."""
+    texts = [row.text for row in rows if row.kind == "message"]
+    workflow = lineages.current(tx, tx.one("task_numbered", serial=task.parent)) if texts else None
+    if workflow is None or workflow.kind == CALL_KIND:
+        return []
+    end, title = (
+        ends_of(tx, [workflow])[workflow.serial],
+        handover.titles_of(tx, [task.serial]).get(task.serial),
+    )
+    # With the key of the previous entry, a repeat of the workflow's own last append is still recognised.
+    key, step = end.label.partition(" ")[0], hashlib.sha256(task.task_id.encode()).hexdigest()[:12]
+    label, size = f"{key} {step} {title or ''}"[: limits.TRANSCRIPT_LABEL_CHARS_MAX], _COPIED_CHARS_MAX
+    parts = (text[start : start + size] for text in texts for start in range(0, len(text), size))
+    return rows_after(tx, workflow, end, [Text("chunk", json_text([part]), label, None, 0) for part in parts])
+
+
+def trim_points(rows: Sequence[TranscriptRow]) -> list[TranscriptRow]:
+    """Choose where to trim a stream. That reads a whole attempt, so it happens once per length of tail."""
+    tail, overhead = limits.TRANSCRIPT_TAIL_BYTES, limits.TRANSCRIPT_ENTRY_OVERHEAD_BYTES
+    return [row for row in rows if row.used % tail < row.size + overhead]
 
 
 def ends_of(tx: Transaction, held: Sequence[TaskRow]) -> dict[int, TranscriptEnd]:

@@ -93,9 +93,7 @@ def append_streams(
             new += operations.rows_after(tx, task, ends[task.serial], entries)
     runtime.reach("append_streams.read")
 
-    # Trimming reads all of an attempt's entries, so a stream does it only once for each length of the tail.
-    tail, overhead = limits.TRANSCRIPT_TAIL_BYTES, limits.TRANSCRIPT_ENTRY_OVERHEAD_BYTES
-    operations.write(tx, new, [row for row in new if row.used % tail < row.size + overhead])
+    operations.write(tx, new, operations.trim_points(new))
     runtime.reach("append_streams.written")
     return StreamsAppended(len(new))
 

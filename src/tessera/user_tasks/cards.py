@@ -26,6 +26,7 @@ _STATES: Final = {
     Stage.QUEUED: "ready",
     Stage.LANDED: "done",
     Stage.UNCHANGED: "done",
+    Stage.RETURNED: "done",
     Stage.FAILED: "dead",
     Stage.CANCELLED: "cancelled",
 }

@@ -14,6 +14,7 @@ from enum import StrEnum
 from functools import cached_property
 from typing import Generic, Protocol, TypeVar
 
+from tessera.user_tasks.calls import CALL_KIND
 from tessera.user_tasks.names import JOIN_KIND, derived_id, next_round_id, round_of
 from tessera.user_tasks.stored import Accepted, Outcome, Refused, SentBack
 
@@ -23,6 +24,7 @@ class Status(StrEnum):
 
     LANDED = "landed"
     UNCHANGED = "finished without changes"
+    RETURNED = "returned to a workflow"  # which has not asked to land it, or not yet to repair it
     FAILED = "failed"  # including work that could not land
     BLOCKED = "blocked"
     WAITING = "waiting"  # for an answer, another task or a pull request
@@ -104,6 +106,8 @@ class Chain(Generic[M]):
                 return Status.WAITING
             case "done", Refused():
                 return Status.FAILED
+            case "done", None | SentBack() if self.tasks[-1].kind == CALL_KIND and not self.has_expired:
+                return Status.RETURNED
             case "done", outcome if self.has_expired or not isinstance(outcome, SentBack):
                 return (
                     Status.LANDED if self.landing and not isinstance(outcome, Accepted) else Status.UNCHANGED

@@ -8,8 +8,10 @@ from collections.abc import Collection
 from enum import StrEnum
 from typing import Any, Final
 
+from tessera.core.names import LANDING_KIND as LANDING_KIND
+
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
-LANDING_KIND: Final = "land"
+WORK_FIELDS: Final = ("branch", "commit", "base", "other_bases", "includes")  # of an output, to build on it
 LANDING_QUEUE_SUFFIX: Final = ".landing"
 POLLING_QUEUE_SUFFIX: Final = ".forge"
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.

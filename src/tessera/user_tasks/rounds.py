@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from tessera.core.errors import InvalidState
 from tessera.queue.models import TaskView
-from tessera.user_tasks.names import LANDING_QUEUE_SUFFIX, RETURNED, Cause, derived_id
+from tessera.user_tasks.calls import CALL_KIND
+from tessera.user_tasks.names import LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, Cause, derived_id
 from tessera.user_tasks.related_tasks import steps_of
 
 if TYPE_CHECKING:
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
 UNFINISHED: Final = ("ready", "leased", "waiting")
 UNKNOWN_COMMIT: Final = "0" * 40  # the worker uses the tip of the branch, if there is a branch
-_WORK: Final = ("branch", "commit", "base", "other_bases", "includes", "failed")
+_WORK: Final = (*WORK_FIELDS, "failed")
 
 
 @dataclass(frozen=True)
@@ -83,6 +84,11 @@ class Round:
     def start_next(self, cause: Cause, why: str, work: dict[str, Any]) -> Round:
         """Start a round that continues from `work`, end this one, and return the new one."""
         store, task, times = self.store, self.task, self.returned.get("times", 0)
+        if task.kind == CALL_KIND and cause is not Cause.RESUMED:
+            raise InvalidState(
+                f"{self.original_id} is part of the workflow {task.parent_id}, which decides what happens"
+                " to its work. Steer it with `tessera tell`, or repeat the workflow with `tessera rerun`"
+            )
         has_pull_request = self.returned.get("pull_request") or self.checkpoint(self.last).get("pull_request")
         if has_pull_request and self.last.state != "done" and cause is not Cause.RESUMED:
             raise InvalidState(
@@ -99,7 +105,7 @@ class Round:
         # The new round comes first, so that dependents never see the task as cancelled.
         task_id = store.enqueue(
             queue=task.queue,
-            kind=task.kind,
+            kind="task" if task.kind == CALL_KIND else task.kind,  # no workflow waits for this round
             effect_class=task.effect_class,
             priority=task.priority,
             brief=task.brief

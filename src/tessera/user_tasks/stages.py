@@ -33,6 +33,7 @@ class Stage(StrEnum):
     CHECKING = "checking"
     LANDED = "landed"
     UNCHANGED = "unchanged"
+    RETURNED = "returned"
     FAILED = "failed"
     CANCELLED = "cancelled"
 
@@ -40,6 +41,7 @@ class Stage(StrEnum):
 _FINAL: Final = {
     Status.LANDED: Stage.LANDED,
     Status.UNCHANGED: Stage.UNCHANGED,
+    Status.RETURNED: Stage.RETURNED,
     Status.FAILED: Stage.FAILED,
     Status.CANCELLED: Stage.CANCELLED,
     Status.DISMISSED: Stage.CANCELLED,

@@ -1,6 +1,7 @@
 """Streams, messages, budgets and limits on steps work on every engine, and across workers."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import pytest
@@ -121,3 +122,25 @@ def test_a_limit_counts_the_steps_of_all_workers(workers, deployment):
 
     assert len(counts) == 12
     assert max(counts) <= 2
+
+
+def test_the_messages_of_agents_reach_their_workflows_stream(workers, deployment):
+    async def flow(context):
+        await context.step("say", emit, "Starting. ")
+        await asyncio.gather(*(tessera.CodingAgent().run(name) for name in "ab"))
+
+    def work(_):
+        lease = owner.claim("tasks", "agent", wait_seconds=20)
+        for number in (1, 1, 2, 3):  # one request is repeated
+            entry = {"kind": "message", "text": f"{lease.brief['prompt']}{number} "}
+            owner.append_transcript(lease.task_id, lease.fencing_token, number, [entry])
+        output = {"answer": "", "branch": None, "task": lease.task_id, "cost_usd": 0}
+        owner.submit(lease.task_id, lease.fencing_token, output, lease.task_id)
+
+    owner = deployment.owner
+    owner.define_queue("tasks")
+    handle = workers(lambda app: app.task(flow), count=1).enqueue()
+    with ThreadPoolExecutor() as agents:
+        list(agents.map(work, range(2)))
+
+    assert sorted(shown(handle.stream(), "|").split("|")) == ["Starting. ", "a1 a2 a3 ", "b1 b2 b3 "]

@@ -46,6 +46,7 @@ PASTED = [
     ("README.md", AGENT, ["Explain in README.md how to"], ["Explain in README.md how to"]),
     ("docs/guides/durable.md", "", ["Reply(text='thanks', refund=False)"], ["Reply(text='thanks'"]),
     ("docs/guides/applications.md", "", ["You said: hello", "$0.00325"], ["You said: hello"]),
+    ("docs/guides/agent-workflows.md", "", ["['Port api.py to httpx']"], ["['Port api.py to httpx']"]),
     ("docs/guides/service.md", "", ['"claimed_at"', '"replayed":false'], ['"replayed":true']),
     ("docs/guides/client.md", "", ["done ", "['ready', 'ready']"], ["done ", "['ready', 'ready']"]),
     ("docs/guides/workers.md", "", ["{'words': 5}"], ["{'words': 5}"]),

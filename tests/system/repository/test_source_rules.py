@@ -28,6 +28,7 @@ BANNED = {
         "core/time_parsing.py",
         "pages/form_answers.py",
         "stored/custom.py",
+        "inputs/display.py",
     ),
     r"^\s*import apsw": (
         "connection.py",

@@ -8,19 +8,27 @@ import sys
 import traceback
 from pathlib import Path
 from types import ModuleType
+from typing import Any
 
 import click
 
-from tessera.durable import App
+from tessera.durable import App, Task
 from tessera.durable.handle import is_loading_app
 
 
 def load_app(address: str) -> App:
     """Return the app at `MODULE:NAME` or `FILE.py:NAME`. For a file, `:NAME` defaults to `:app`."""
+    return load(address)[0]
+
+
+def load(address: str) -> tuple[App, Task[..., Any] | None]:
+    """Return the app at an address, as `load_app` does. If the address names a task, return that too."""
     source, _, name = (address if ":" in address else f"{address}:app").rpartition(":")
     is_file = source.endswith(".py") or os.sep in source
     module = _import_file(Path(source)) if is_file else _import(source)
     app = getattr(module, name, None)
+    if isinstance(app, Task):
+        return app.app, app
     if not isinstance(app, App):
         apps = [other for other, value in vars(module).items() if isinstance(value, App)]
         problem = f"{source} has no {name!r}" if app is None else f"{name} in {source} is not a tessera.App"
@@ -32,7 +40,7 @@ def load_app(address: str) -> App:
         raise click.UsageError(
             f"{address} has no task functions. Edit {source} to import the modules that define your tasks."
         )
-    return app
+    return app, None
 
 
 def _import_file(path: Path) -> ModuleType:

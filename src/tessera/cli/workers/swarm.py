@@ -13,6 +13,8 @@ from tessera.cli.common import options
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.swarm.git.checkout import Checkout
+    from tessera.swarm.supervisor.app_workers import AppWorkers
 
 
 @click.command()
@@ -22,6 +24,10 @@ if TYPE_CHECKING:
 @click.option("--format", metavar="NAME", help="The format of TASKS. Default: detected.")
 @click.option("--encoding", metavar="NAME", help="The encoding of TASKS, if it is not Unicode.")
 @click.option("--drain", is_flag=True, help="Exit when no task is left to run or land.")
+@click.option(
+    "--app", metavar="MODULE:NAME", help="Also run this Python app, or run this task of an app once."
+)
+@click.option("--input", "given", metavar="JSON", help="The arguments of that task, as a JSON object.")
 @click.option("--unit", is_flag=True, help="Print a systemd unit that runs this command, and exit.")
 @click.option("--launchd", is_flag=True, help="Print a launchd job for ~/Library/LaunchAgents, and exit.")
 @options.key_file
@@ -35,6 +41,8 @@ def up(
     format: str | None,
     encoding: str | None,
     drain: bool,
+    app: str | None,
+    given: str | None,
     unit: bool,
     launchd: bool,
 ) -> None:
@@ -61,10 +69,14 @@ def up(
     you must fix. It is also 1 if you stop the command while tasks are left. An unanswered question from an
     agent keeps the command running.
 
+    --app starts a worker for durable Python tasks that call the agents. If it names a task, the command runs
+    that task, prints its result and exits. After an interruption or a failure, the same command continues it.
+
     \b
     Example:
       tessera up tasks.md --dry-run
       tessera up tasks.md --drain
+      tessera up --app migrate.py:migrate
       tessera up
     """
     from tessera.cli.workers import plan_files
@@ -98,12 +110,15 @@ def up(
     listed = plan.tasks if plan else []
     validation.require_agents_for(listed, swarm)
     env = {**os.environ, **store_environment(url, key_file)}
+    workers = _app_workers(app, given, checkout)
     if unit or launchd:
         if (public := _without_password(url)) != url:
             env["TESSERA_STORE"] = public
             say("the database password is left out: put it in ~/.pgpass, or in the unit's EnvironmentFile")
         programs = [block.runs.split()[0] for block in swarm.agents for _ in range(block.count)]
-        root, args = checkout.root, plan.arguments() if plan else []
+        root, args = checkout.root, [*(plan.arguments() if plan else ()), *(("--app", app) if app else ())]
+        if workers and workers.task:
+            raise click.UsageError("a service would run the task again and again: name its app in --app")
         text = units.systemd(root, programs, env, args) if unit else units.launchd(root, env, args)
         click.echo(text, nl=False)
         return
@@ -115,12 +130,34 @@ def up(
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
         repository = Repository(checkout.root, swarm.landing, say, swarm.forge)
         with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
-            running = RunningSwarm(swarm, repository, store, env, advice, say, real_runtime())
+            running = RunningSwarm(swarm, repository, store, env, advice, say, real_runtime(), workers)
             if plan is not None:
                 plan.store(store, advice, say)
             succeeded = running.run(signals, {task.task_id for task in listed}, drain=drain)
+            if workers and workers.task:
+                if problem := workers.report(store, click.echo):
+                    raise click.ClickException(problem)
+                return
     if drain and not succeeded:
         raise click.exceptions.Exit(1)
+
+
+def _app_workers(address: str | None, given: str | None, checkout: Checkout) -> AppWorkers | None:
+    """Import the app or task that `--app` names, and check the task's arguments."""
+    if address is None and given is None:
+        return None
+    import msgspec
+
+    from tessera.cli.workers.app_loading import load
+    from tessera.swarm.supervisor.app_workers import AppWorkers
+
+    app, task = load(address) if address else (None, None)
+    if address is None or app is None or (given and task is None):
+        raise click.UsageError("--input needs a task, as in --app migrate.py:migrate")
+    try:
+        return AppWorkers(address, app, task, msgspec.json.decode(given or "{}", type=dict), checkout)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--input") from None
 
 
 def _store_flags(url: str, key_file: str | None) -> tuple[str, ...]:

@@ -36,7 +36,8 @@ from tessera.swarm.runners.commit_message import summary_of
 from tessera.swarm.runners.earlier_work import starting_point
 from tessera.swarm.transcript import recording
 from tessera.triage.causes import error_summary
-from tessera.user_tasks.names import derived_id
+from tessera.user_tasks.calls import CALL_KIND
+from tessera.user_tasks.names import RETURNED, derived_id
 from tessera.worker import Context, Failed, Park, Release
 
 SENT_BACK_MAX: Final = 5  # after this many times the landing fails; requeueing it allows one more
@@ -184,7 +185,7 @@ class Pipeline:
                 self._say(notice or f"{blockers.NEEDS_ANSWER}: {candidate.title}: {question}")
                 return Park(question[:QUESTION_CHARS_MAX], input_schema=answer_schema or ANSWER_SCHEMA)
             case NeedsChanges():
-                return msgspec.to_builtins(self._send_back(candidate, outcome))
+                return self._send_back(candidate, outcome)
             case Accepted():
                 self._say(f"accepted without changes: {candidate.title}")
                 if candidate.work.branch:
@@ -203,7 +204,7 @@ class Pipeline:
                     self._say(_landed_line(candidate, outcome, task_ids))
         return msgspec.to_builtins(outcome)
 
-    def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> SentBack:
+    def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> Any:
         why, cause = recording.current().redact(needs.why), needs.cause
         work, context, causes = candidate.work, candidate.context, candidate.causes
         is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
@@ -225,11 +226,17 @@ class Pipeline:
             summary=earlier.summary if earlier else summary_of(str(candidate.output.get("answer") or "")),
         )
         locks = context.lease.brief.get("alone", [])
-        task_id = tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
+        output = msgspec.to_builtins(
+            SentBack(derived_id(f"again{returned.times}", returned.task), work.branch, why)
+        )
+        if candidate.task.kind == CALL_KIND:  # its workflow starts the next round
+            output[RETURNED] = msgspec.to_builtins(returned)
+        else:
+            tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
         headline, _, details = why.partition("\n")
         reason = f"{headline} {error_summary(details)}" if headline.endswith(":") else headline
         self._say(f"sent back to an agent: {candidate.title}: {reason}")
-        return SentBack(task_id, work.branch, why)
+        return output
 
     def _clean_up(self, candidate: Candidate, pushed_to: str | None, task_ids: Iterable[str]) -> None:
         """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits."""

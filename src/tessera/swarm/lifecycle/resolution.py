@@ -31,9 +31,11 @@ class State(Enum):
     FAILED = auto()
 
 
-_FINAL: Final = {Status.LANDED: State.LANDED, Status.UNCHANGED: State.DONE} | dict.fromkeys(
-    (Status.FAILED, Status.DISMISSED, Status.CANCELLED), State.FAILED
-)
+_FINAL: Final = {
+    Status.LANDED: State.LANDED,
+    **dict.fromkeys((Status.UNCHANGED, Status.RETURNED), State.DONE),
+    **dict.fromkeys((Status.FAILED, Status.DISMISSED, Status.CANCELLED), State.FAILED),
+}
 _FAILURES: Final = {"dead": "failed", "cancelled": "was cancelled"}
 _LANDING_FAILURES: Final = {
     "dead": "could not land",

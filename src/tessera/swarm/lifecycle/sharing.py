@@ -18,8 +18,9 @@ from tessera.core.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.lifecycle import other_clones, resolution, tasks
+from tessera.swarm.lifecycle import other_clones, resolution, tasks, unlanded
 from tessera.swarm.lifecycle.resolution import State
+from tessera.user_tasks.calls import CALL_KIND
 from tessera.user_tasks.stored import Accepted
 
 ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the swarm after its last task
@@ -83,6 +84,8 @@ def reconcile(store: Tessera, repository: Repository, queues: Sequence[str]) -> 
 
 def _state(store: Tessera, task_id: str) -> State | None:
     found = resolution.resolve(store, task_id)
+    if found and found.task and found.task.kind == CALL_KIND and unlanded.is_abandoned(store, task_id):
+        return None
     return found.state if found and not isinstance(found.outcome, Accepted) else None
 
 

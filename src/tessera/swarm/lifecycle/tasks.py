@@ -21,6 +21,7 @@ from tessera.reviews.verdicts import review_in
 from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle.work import RETURNED, Returned, split_brief, stored_output
 from tessera.user_tasks import chains, names
+from tessera.user_tasks.calls import call_in
 from tessera.user_tasks.chains import Chain, Status
 from tessera.user_tasks.names import derived_id
 from tessera.user_tasks.related_tasks import Lookups
@@ -126,10 +127,11 @@ def attempts_of(task: TaskView) -> list[str]:
 def lineage_of(store: Tessera, task: TaskView) -> list[TaskView]:
     """Return `task` and the earlier tasks that worked on the same change.
 
-    These are the user's original task, each task created to fix its branch, and any retries of those tasks.
-    Tasks that are no longer stored are skipped.
+    These are the calls that it follows up, the user's original task, each task created to fix its branch,
+    and any retries of those tasks. Tasks that are no longer stored are skipped.
     """
-    return [member for lineage in map(_records(store).lineage, attempts_of(task)) for member in lineage]
+    task_ids = [*call_in(task.brief).earlier, *attempts_of(task)]
+    return [member for lineage in map(_records(store).lineage, task_ids) for member in lineage]
 
 
 def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:

@@ -20,6 +20,7 @@ from tessera.library import Tessera
 from tessera.mcp.held_tools import APPROVAL_PREFIX
 from tessera.queue.models import Question
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, REFUSE, Request
+from tessera.user_tasks.calls import CALL_KIND
 
 _SPEND: Final = f"{APPROVAL_PREFIX} spend "
 _UNREADABLE: Final = (Forbidden, NotFound, ScopeDenied)  # removed by retention, or hidden from this key
@@ -80,7 +81,8 @@ def budget_relatives(store: Tessera, task_id: str) -> list[str]:
     """Return the ids of the other tasks that share a task's budget.
 
     These are its parent, subtasks, siblings and so on, within the same queue. They share one budget because
-    an agent could otherwise multiply its budget by creating subtasks.
+    an agent could otherwise multiply its budget by creating subtasks. The calls of a workflow have separate
+    budgets.
     """
     own = store.task(task_id)
     found, seen, pending = [], {task_id}, [own]
@@ -89,7 +91,9 @@ def budget_relatives(store: Tessera, task_id: str) -> list[str]:
         for other_id in {*task.children, task.parent_id or task_id} - seen:
             seen.add(other_id)
             with suppress(*_UNREADABLE):
-                if (other := store.task(other_id)).queue == own.queue:
+                if (other := store.task(other_id)).queue == own.queue and (other.kind == CALL_KIND) == (
+                    own.kind == CALL_KIND
+                ):
                     found.append(other_id)
                     pending.append(other)
     return found

@@ -20,12 +20,14 @@ from tessera.swarm.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch, name_of
+from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.lifecycle.work import Cause, Work, split_brief
 from tessera.swarm.runners import earlier_work, results, task_prompt
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.choices import Choice
 from tessera.swarm.runners.mailbox import Mailbox
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.user_tasks.calls import CALL_KIND
 from tessera.worker import Context
 from tessera.worker.command_handler import lease_environment
 
@@ -88,6 +90,8 @@ class Attempts:
         works, notes = earlier_work.needed_by(context, repository, base)
         last = _task_of_last_attempt(context, previous)
         try:
+            if lease.kind == CALL_KIND:
+                unlanded.record(repository, lease.task_id)
             for task_id in {last.task_id, lease.task_id}:
                 self._remove_worktrees(task_id)
             earlier = repository.branches.of_task(name_of(last.task_id))

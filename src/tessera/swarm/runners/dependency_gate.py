@@ -16,14 +16,16 @@ from tessera.library.admin_check import is_admin
 from tessera.plans import JOIN_KIND
 from tessera.queue.models import Lease
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.lifecycle import delivery, resolution
+from tessera.swarm.lifecycle import delivery, resolution, workflow_budget
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.lifecycle.work import stored_output, title_of, work_in
 from tessera.swarm.runners import checkpoint
+from tessera.user_tasks.calls import CALL_KIND
 from tessera.worker import Context, Park, Release
 from tessera.worker.attempt import Handler
+from tessera.worker.outcomes import Suspend
 
 # A postponed task is claimed again after a share of the time that it has waited for so far.
 POSTPONE_SECONDS: Final = 1.0
@@ -66,16 +68,19 @@ class Gate:
         self._reported: set[str] = set()  # the ids of failed tasks
 
     def guard(self, handler: Handler) -> Handler:
-        """Wrap an async task handler so that each task first waits for its dependencies.
+        """Wrap an async task handler so that each task first waits for its dependencies and its budget.
 
         A task is postponed while a dependency is unfinished or being merged. If a dependency has failed, a
         person is asked what to do.
         """
 
         async def guarded(lease: Lease, context: Context) -> Any:
+            checks: list[Callable[[Context], Any]] = [_await_budget] if lease.has_budget is True else []
             if lease.dependencies or (lease.children and self._pull_requests) or lease.kind == JOIN_KIND:
+                checks.insert(0, self._decide)
+            for decide in checks:
                 try:
-                    if (outcome := await asyncio.to_thread(self._decide, context)) is not None:
+                    if (outcome := await asyncio.to_thread(decide, context)) is not None:
                         return outcome
                 except (Unavailable, RateLimited):
                     return Release(POSTPONE_SECONDS)
@@ -93,8 +98,7 @@ class Gate:
         - An output dict, which completes a join task. A join task only groups dependencies and needs no
           agent.
         """
-        lease, saved = context.lease, checkpoint.read(context.handover.checkpoint)
-        is_paid = saved is not None and saved.failures == lease.failures and (saved.finished or saved.answer)
+        lease, is_paid = context.lease, _is_paid(context)
         for child in lease.children if self._pull_requests and not is_paid else ():
             if (subtask := resolution.resolve(self._store, child.task_id)) and self._must_wait_for(subtask):
                 return self._postpone(lease, subtask)
@@ -105,7 +109,8 @@ class Gate:
         if failed is not None and not blocked.may_run_anyway(context.handover.questions):
             return self._block(context, failed)
         # A list, so that a person gets all questions together.
-        for held in [self._require_acceptance(context, each) for each in dependencies if self._lands]:
+        lands = self._lands and lease.kind != CALL_KIND
+        for held in [self._require_acceptance(context, each) for each in dependencies if lands]:
             if held is not None:
                 return held
         for dependency in dependencies:
@@ -191,6 +196,16 @@ class Gate:
     def _may_resume(self) -> bool:
         """True if this worker's API key has admin rights, which it needs to resume blocked tasks."""
         return is_admin(self._store)
+
+
+def _is_paid(context: Context) -> bool:
+    """Return True if the task's agent has finished, so that only its result remains to be submitted."""
+    saved = checkpoint.read(context.handover.checkpoint)
+    return bool(saved and saved.failures == context.lease.failures and (saved.finished or saved.answer))
+
+
+def _await_budget(context: Context) -> Suspend | None:
+    return None if _is_paid(context) else workflow_budget.pause(context)
 
 
 def _recheck_seconds(lease: Lease) -> int:

@@ -24,6 +24,7 @@ from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Work, output_of, split_brief, work_in
 from tessera.swarm.runners.task_prompt import bullets
+from tessera.user_tasks.calls import call_in
 from tessera.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.worker import Context
 
@@ -77,6 +78,8 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
         else:
             needed.append(work)
     returned = split_brief(lease.brief)[1]
+    if not returned and (after := work_in(call_in(lease.brief).after)) and is_absent(after):
+        needed.append(after)
     if returned and (returned.branch or returned.commit != UNKNOWN_COMMIT):
         try:
             own = [pinned(repository, returned)]

@@ -16,6 +16,7 @@ from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.task_costs import used_by
+from tessera.user_tasks.calls import call_in
 from tessera.worker import Context
 
 
@@ -25,16 +26,20 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
     The agent can then read the review comments in its original conversation. Return None, to start a new
     conversation, if:
 
-    - the task was not created by a reviewer's request for changes,
+    - the task was not created by a reviewer's request for changes or a workflow's follow-up,
     - the task has already failed once, or
     - the conversation is not on this machine.
     """
     store, lease = context.store, context.lease
     returned = split_brief(lease.brief)[1]
-    if returned is None or returned.cause == Cause.MERGE_QUEUE or lease.failures:
+    has_author = returned.cause != Cause.MERGE_QUEUE if returned else bool(call_in(lease.brief).earlier)
+    if not has_author or lease.failures:
         return None
     with suppress(NotFound):  # deleted after its retention period
-        earlier = store.task(landing_tasks.attempts_of(store.task(lease.task_id))[-2], follow=True)
+        earlier = store.task(
+            [*call_in(lease.brief).earlier, *landing_tasks.attempts_of(store.task(lease.task_id))][-2],
+            follow=True,
+        )
         author = checkpoint.read(store.handover(earlier.task_id).checkpoint)
         if author is not None and author.session:
             path = Path(author.worktree.path)

@@ -42,6 +42,7 @@ from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.transcript.text_buffer import MARGIN_CHARS
 from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.user_tasks.calls import CALL_KIND
 from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
@@ -367,7 +368,10 @@ class TaskHandler(ABC):
         # This follows the saving of the result, after which `tessera tell` refuses new messages.
         if Mailbox(context, saved).unread():
             return _reopen(context, saved)
-        return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
+        if (lease := context.lease).kind != CALL_KIND:
+            return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
+        extra = {"task": lease.task_id, "cost_usd": used_by(context.store, lease.task_id).usd}
+        return results.output(self._repository, context, saved, lands=False) | extra
 
 
 def _reopen(context: Context, saved: Checkpoint) -> object:

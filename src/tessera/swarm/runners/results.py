@@ -37,6 +37,7 @@ from tessera.swarm.runners.checkpoint import Checkpoint, Finished
 from tessera.swarm.runners.commit_hooks import Rejected, RunCommand
 from tessera.swarm.runners.finishing import commit_work
 from tessera.swarm.transcript import recording
+from tessera.user_tasks.calls import CALL_KIND, JSON_BLOCK, call_in
 from tessera.worker import Context
 
 CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds
@@ -73,13 +74,22 @@ def finish(
         ("Agent", saved.program),
         ("Model", saved.model),
     ]
-    message = commit_message.compose(title, answer, returned.summary if returned else "", trailers)
+    call = call_in(lease.brief)
+    summaries = [answer, returned.summary if returned else call.summary]
+    if lease.kind == CALL_KIND:
+        summaries = [JSON_BLOCK.sub("", text) for text in summaries]
+    message = commit_message.compose(title, summaries[0], summaries[1], trailers)
     saved.answer = saved.report = None
     room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
     place, saved.answer = saved.worktree, fitted(answer, room)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
     try:
-        message = commit_work(repository, worktree, saved, context, message, run, say)
+        if call.is_read_only:
+            worktree.repair_link()
+            worktree.git.run("reset", "--quiet", "--hard", place.base)
+            worktree.git.run("clean", "--quiet", "-ffd")
+        else:
+            message = commit_work(repository, worktree, saved, context, message, run, say)
         commit = worktree.head()
         if not saved.includes and repository.checkout.git.is_ancestor(commit, HEADS + repository.target):
             commit = place.base  # the agent has only pulled in what others landed meanwhile
@@ -98,7 +108,7 @@ def finish(
     blockers.resolve(context)
     if commit != place.base:
         _share(repository, context, place.base, commit, title, say)
-    elif ignored := _new_ignored_files(worktree):
+    elif not call.is_read_only and (ignored := _new_ignored_files(worktree)):
         example = visible(ignored[0])
         say(f"{title}: nothing to land. The worktree has only files that git ignores, such as {example}")
     saved.finished = Finished(saved.answer, commit, fitted(message, room), saved.outcome)

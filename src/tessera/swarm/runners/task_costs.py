@@ -82,11 +82,26 @@ class ModelJob:
         has ended.
         """
         store, state = self._context.store, (status, dict(run.usage), run.cost_usd)
+        cost_usd = run.cost_usd
+        if cost_usd is None and status != "in_progress" and self._context.lease.has_budget is True:
+            cost_usd = _list_price(run)
         with self._lock, suppress(TesseraError):
             if state != self._recorded:
                 self._job_id = self._job_id or register(store, self._context.lease, run)
-                store.update_job(self._job_id, status=status, usage=run.usage, cost_usd=run.cost_usd)
+                store.update_job(self._job_id, status=status, usage=run.usage, cost_usd=cost_usd)
                 self._recorded = state
+
+
+def _list_price(run: AgentRun) -> float | None:
+    """Price a run whose program reports only tokens, as Codex does, so that a workflow's budget counts it."""
+    from tessera.durable import prices
+
+    total, output = run.usage.get("total_tokens", 0), run.usage.get("output_tokens", 0)
+    cached = run.usage.get("cached_read_tokens", 0)
+    usd = prices.usd(run.model, input_tokens=total - output, output_tokens=output, cache_read_tokens=cached)
+    if usd is None and total:
+        prices.warn_of_unpriced(run.model)
+    return usd
 
 
 def used_by(store: Tessera, task_id: str, session: str = "") -> Used:

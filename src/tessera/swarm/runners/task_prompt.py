@@ -16,6 +16,7 @@ from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import TOOL_SERVER
 from tessera.user_tasks.acceptance import REPORT
+from tessera.user_tasks.calls import CALL, call_in
 from tessera.user_tasks.steering import is_message
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
@@ -86,6 +87,10 @@ def first(
             "This task was done before, and your worktree has that work. But the work could not be merged."
             f" Fix this problem:\n\n{returned.why}"
         )
+    if earlier := call_in(brief).prompts:
+        parts.append(
+            quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
+        )
     parts += situation
     # Indenting keeps an agent's note from passing for a person's message.
     if notes := ["\n    ".join(note.text.splitlines()) for note in handover.notes if not is_message(note)]:
@@ -120,11 +125,12 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
     `place` is the new attempt's branch and worktree. `situation` has paragraphs about the worktree's state.
     """
     returned = split_brief(lease.brief)[1]
-    assert returned is not None
     worktree = (
         f"Your worktree was created again at the same path, on the branch {place.branch}."
-        f" {_KEPT if returned.branch else _RESTARTED} Read a file again before you edit it."
+        f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
     )
+    if returned is None:  # a workflow's follow-up
+        return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
     ending = "Make these changes, and report the outcome as before."
     return "\n\n".join(
         ["Your work needs changes before it can land.", returned.why, worktree, *situation, ending]
@@ -139,7 +145,7 @@ def unfinished_work(place: TaskBranch) -> str:
 def text_of(brief: dict[str, Any]) -> str:
     """Format `brief`, the task's input, as text, omitting metadata about its source plan or issue."""
     is_report = brief.get(REPORT) is True
-    hidden = (SOURCE, ORIGIN, REPORT) if is_report else (SOURCE, ORIGIN)
+    hidden = (SOURCE, ORIGIN, CALL, REPORT) if is_report else (SOURCE, ORIGIN, CALL)
     text = _as_text({name: value for name, value in brief.items() if name not in hidden})
     return f"{text}\n\nThis task asks for a report. Put it in your final message." if is_report else text
 

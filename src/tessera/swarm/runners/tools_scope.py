@@ -21,6 +21,7 @@ from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.lifecycle.work import RETURNED
 from tessera.swarm.transcript import recording
+from tessera.user_tasks.calls import CALL
 from tessera.worker import Context
 
 _TASK: Final = ("task_id",)
@@ -116,7 +117,7 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
             " generated, and the rest is inherited from the parent task",
             next="Set only `brief`, `title` and `after`.",
         )
-    for name in (RETURNED, SOURCE, ORIGIN):  # the lander acts on these outside the sandbox
+    for name in (RETURNED, SOURCE, ORIGIN, CALL):  # the lander acts on these outside the sandbox
         if isinstance(child.get("brief"), dict) and name in child["brief"]:
             raise Forbidden(
                 f"{place}.brief: a subtask's input cannot have a field named `{name}`, which is reserved",

@@ -27,7 +27,11 @@ BLOCKED_POLL_SECONDS: Final = 2
 class Drain:
     """Checks whether a swarm's task queues and their merge queues still have work to do."""
 
-    def __init__(self, store: Tessera, queues: Sequence[str], runtime: Runtime) -> None:
+    def __init__(
+        self, store: Tessera, queues: Sequence[str], runtime: Runtime, others: Sequence[str] = ()
+    ) -> None:
+        """Watch a swarm's `queues`. `others` are the queues of workflows, which may start further tasks."""
+        self._others = others
         self._store = store
         self._runtime = runtime
         self._landings = [landing_tasks.queue_for(queue) for queue in queues]
@@ -42,7 +46,8 @@ class Drain:
         """Return True if no task is ready, running or waiting, including merge tasks."""
         counts = self._store.counts().queues
         return not any(
-            counts[name].ready or counts[name].leased or counts[name].waiting for name in self._queues
+            counts[name].ready or counts[name].leased or counts[name].waiting
+            for name in (*self._queues, *self._others)
         )
 
     def is_landing(self) -> bool:

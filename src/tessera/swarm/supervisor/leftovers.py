@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.errors import Forbidden, NotFound, TesseraError
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import JOB_ENDED
 from tessera.core.temporary_directories import sweep
@@ -24,17 +24,20 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE, name_of
+from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.processes import strays
 from tessera.swarm.runners.handler import SCRATCH_PREFIX
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor.advice import LINES_MAX
 from tessera.swarm.workspace.workspaces import Workspaces
+from tessera.user_tasks.calls import UNLANDED_DAYS
 from tessera.wake.processes import started
 
 _LIST_BRANCHES: Final = "git branch --list 'tessera/*' 'tessera-agents/*'"
 _OBSOLETE: Final = {
     Status.LANDED: "interrupted or failed attempts at tasks that have landed",
     Status.REPLACED: "earlier tasks of issues that were started over",
+    Status.RETURNED: f"work that has not landed, kept for {UNLANDED_DAYS} days after its workflow ends",
 }
 
 
@@ -47,7 +50,7 @@ def end_orphans(repository: Repository) -> None:
 
 
 def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> None:
-    """Clean up orphaned processes, stale locks, and the worktrees of ended tasks and sessions.
+    """Clean up orphaned processes, stale locks, and the worktrees and branches that nothing needs.
 
     A worktree's changes are committed to its branch before the worktree is removed.
     """
@@ -60,6 +63,8 @@ def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> N
         with suppress(NotFound, Forbidden, GitError):  # it is another store's, or damaged: `report` lists it
             if _is_unused(store, repository, worktree, live):
                 workspaces.remove(worktree, f"Unfinished: {worktree.name}")
+    with suppress(Forbidden, GitError, ScopeDenied):
+        unlanded.delete_abandoned(store, repository)
 
 
 def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live: set[str]) -> bool:

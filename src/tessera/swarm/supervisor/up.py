@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -34,6 +34,9 @@ from tessera.swarm.supervisor.processes import Signals, stop_all, worker_part
 from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.workspace.workspaces import Workspaces
 
+if TYPE_CHECKING:
+    from tessera.swarm.supervisor.app_workers import AppWorkers
+
 LEASE_SECONDS: Final = 3_600  # the maximum, because an agent is stopped and resumed when its lease ends
 HEARTBEAT_SECONDS: Final = 10  # a worker learns from a heartbeat that its task was cancelled
 MISS_LIMIT: Final = 10
@@ -56,6 +59,7 @@ class RunningSwarm:
         advice: Advice,
         say: Callable[[str], object],
         runtime: Runtime,
+        app: AppWorkers | None = None,
     ) -> None:
         """Set up the swarm and create any missing queues, without starting a process.
 
@@ -80,12 +84,14 @@ class RunningSwarm:
         root = repository.root
         if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
-        self._drain = Drain(store, swarm.queues, runtime)
-        self._questions = OpenQuestions(store, swarm.queues, say)
+        workflows = [app.part(other_clones.worker_name("workflows", root), env, runtime)] if app else []
+        self._app, app_queues = app, app.start(store, say, runtime) if app else []
+        self._drain = Drain(store, swarm.queues, runtime, app_queues)
+        self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
         self._agents = [worker_part(spec, env, runtime) for spec in parts.agent_specs(swarm, root)]
         lander = worker_part(parts.lander_spec(swarm, root), env, runtime)
-        self._parts = [*self._services(env), *self._agents, lander]
+        self._parts = [*self._services(env), *self._agents, lander, *workflows]
         self._exited: set[str] = set()  # the names of parts that have not been cleaned up after
         self._other_clones: set[str] = set()
         self._maintain_at_us = self._news_at_us = 0
@@ -187,6 +193,8 @@ class RunningSwarm:
             self._news_at_us = now_us + NEWS_SECONDS * SECOND_US
             self._questions.report_new()
             self._warn_of_other_clones()
+        if self._app and self._app.has_ended(self._store):
+            return True
         if drain and (self._drain.is_empty() or self._drain.is_stuck()) and self._has_polled():
             return True
         if finish and not any(part.is_running for part in self._agents) and not self._drain.is_landing():

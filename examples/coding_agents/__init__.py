@@ -1,0 +1,1 @@
+"""Workflows that call coding agents. Run them with `tessera up --app`."""

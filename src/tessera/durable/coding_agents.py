@@ -1,0 +1,292 @@
+"""Run a swarm's coding agents from a durable task. Each run, check and landing is a child task.
+
+Why: docs/decisions/swarm.md#a-workflow-owns-the-tasks-of-its-calls
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, Generic, TypeVar, overload
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import TaskFailed
+from tessera.core.names import SWARM_QUEUE
+from tessera.core.safe_text import shortened
+from tessera.durable import values
+from tessera.durable.context import TaskContext, current_context
+from tessera.durable.interception import interceptor
+from tessera.user_tasks import stored
+from tessera.user_tasks.calls import CALL, CALL_KIND, CHECK_KIND, JSON_BLOCK, Call, call_in
+from tessera.user_tasks.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
+from tessera.worker.outcomes import Failed
+
+T = TypeVar("T")
+Output = TypeVar("Output", covariant=True)
+CORRECTIONS_MAX: Final = 2  # of an invalid output
+TITLE_CHARS: Final = 72  # it becomes the subject of a commit
+SUMMARY_CHARS: Final = 8_000
+# By the run of a task and the work. A child can be awaited by only one call at a time.
+_LANDING: Final[WeakValueDictionary[tuple[int, str], asyncio.Lock]] = WeakValueDictionary()
+_READ_ONLY: Final = "Do not change any files. Put your findings in the message of your report."
+_TYPED: Final = (
+    "End the message of your report with the result, in a ```json block that matches this JSON Schema. If you"
+    " have no `report` tool, put that block in your final message.\n"
+)
+
+
+class CodingAgent:
+    """The agents that `swarm.toml` defines for one queue. Use them inside an async task.
+
+    Example:
+        coder = tessera.CodingAgent()
+
+        @app.task(budget_usd=10)
+        async def fix(context: tessera.TaskContext, bug: str) -> str | None:
+            work = await coder.run(f"Fix this bug: {bug}")
+            return await work.land()
+    """
+
+    def __init__(self, queue: str = SWARM_QUEUE) -> None:
+        """Choose the agents.
+
+        Args:
+            queue: The `queue` of one or more `[[agents]]` blocks.
+        """
+        self._queue = queue
+
+    @overload
+    async def run(
+        self,
+        prompt: str,
+        *,
+        read_only: bool = False,
+        after: Work[Any] | None = None,
+        title: str | None = None,
+    ) -> Work[str]: ...
+    @overload
+    async def run(
+        self,
+        prompt: str,
+        *,
+        output: type[T],
+        read_only: bool = False,
+        after: Work[Any] | None = None,
+        title: str | None = None,
+    ) -> Work[T]: ...
+    async def run(
+        self,
+        prompt: str,
+        *,
+        output: Any = str,
+        read_only: bool = False,
+        after: Work[Any] | None = None,
+        title: str | None = None,
+    ) -> Work[Any]:
+        """Run an agent in a new conversation and worktree, and wait for it without holding a worker.
+
+        Args:
+            prompt: What the agent should do.
+            output: The type of the result, such as `list[str]` or a dataclass. The agent may correct an
+                invalid result twice. Default: its answer as text.
+            read_only: Discard any changes that the agent makes.
+            after: Earlier work, whose files the agent starts from. Default: the target branch.
+            title: The task's title and its commit's subject. Default: the prompt's first line.
+
+        Returns:
+            The agent's work, which has not landed.
+
+        Raises:
+            TaskFailed: The agent gave up or failed in each attempt, was cancelled, or gave no valid output.
+        """
+        title = title or shortened(prompt.strip().partition("\n")[0], TITLE_CHARS)
+        call = Call(read_only, after._next_call().after if after else None)
+        return await _run(self._queue, title, prompt, output, call)
+
+
+@dataclass(frozen=True)
+class Check:
+    """The result of the `check` command in `swarm.toml`. It is true if the check has passed.
+
+    Attributes:
+        passed: Whether the command succeeded.
+        output: Why it failed, with the end of its output. Empty if it has passed.
+    """
+
+    passed: bool
+    output: str = ""
+
+    def __bool__(self) -> bool:
+        return self.passed
+
+
+@dataclass(frozen=True)
+class Work(Generic[Output]):
+    """What a coding agent has done. It can be an argument or a result of steps and tasks.
+
+    Attributes:
+        output: The result, of the type that was requested.
+        answer: The agent's whole final message.
+        diff: The changes since the target branch, including those of earlier work, up to 200,000 characters.
+        files: The names of the changed files.
+        commit: The commit with those changes, or None if there are none.
+        cost_usd: The cost of this run, with its retries and corrections.
+        task_id: The id of the agent's task.
+        origin: What Tessera needs to continue the work. Its contents are not public.
+    """
+
+    output: Output
+    answer: str
+    diff: str = field(repr=False)
+    files: list[str]
+    commit: str | None
+    cost_usd: float
+    task_id: str
+    origin: dict[str, Any] = field(repr=False)
+
+    @overload
+    async def follow_up(self, prompt: str) -> Work[str]: ...
+    @overload
+    async def follow_up(self, prompt: str, *, output: type[T]) -> Work[T]: ...
+    async def follow_up(self, prompt: str, *, output: Any = str) -> Work[Any]:
+        """Give the same conversation another prompt, with the files as this work left them.
+
+        If the conversation is not available, a new one gets the earlier prompts too.
+
+        Args:
+            prompt: What the agent should do next.
+            output: The type of the result. Default: the answer as text.
+
+        Returns:
+            New work that includes this work. Land only the last one.
+
+        Raises:
+            TaskFailed: The agent gave up or failed in each attempt, was cancelled, or gave no valid output.
+        """
+        return await _run(self.origin["queue"], self.origin["title"], prompt, output, self._next_call())
+
+    async def check(self) -> Check:
+        """Run the `check` command of `swarm.toml` on this work, in the sandbox. Nothing lands.
+
+        Returns:
+            The result, which is true if the check has passed. Without changes, the target branch is checked.
+
+        Raises:
+            TaskFailed: No check is configured, or it could not run.
+        """
+        brief = {"work": self._next_call().after}
+        return Check(**await self._in_landing_queue(CHECK_KIND, "Check", brief))
+
+    async def land(self) -> str | None:
+        """Land this work through the gates, the review and the merge queue or a pull request.
+
+        If the work conflicts, fails the check or needs changes, it goes back to the agent first. Calling
+        this again lands nothing twice.
+
+        Returns:
+            The commit on the target branch. None if that branch needed no change, which a person must accept
+            if the agent has changed nothing.
+
+        Raises:
+            TaskFailed: The work was refused or could not be repaired, or its landing was cancelled.
+        """
+        if call_in(self.origin["brief"]).is_read_only:
+            raise Failed(f"{self.origin['title']!r} was read-only, so it has nothing to land", retry=False)
+        async with _LANDING.setdefault((id(current_context()), self.task_id), asyncio.Lock()):
+            return await self._land()
+
+    async def _land(self) -> str | None:
+        origin, task_id = self.origin, self.task_id
+        while True:
+            landing_id = derived_id("land", task_id)
+            result = await self._in_landing_queue(LANDING_KIND, "Land", {"task": task_id}, task_id=landing_id)
+            match stored.outcome_in(result):
+                case stored.Landed(commit):
+                    return commit
+                case stored.Refused(_, why):
+                    raise TaskFailed(landing_id, "refused", why)
+                case stored.SentBack(next_id):
+                    brief = origin["brief"] | {RETURNED: result[RETURNED]}
+                    repaired = await _child(
+                        CALL_KIND, origin["queue"], origin["title"], brief, task_id=next_id
+                    )
+                    task_id = repaired["task"]
+                case _:
+                    return None
+
+    async def _in_landing_queue(self, kind: str, verb: str, brief: Any, **fields: str) -> Any:
+        queue, title = self.origin["queue"] + LANDING_QUEUE_SUFFIX, f"{verb}: {self.origin['title']}"
+        return await _child(kind, queue, title, brief, **fields)
+
+    def _next_call(self) -> Call:
+        """Return the options of a call that continues this work and its conversation."""
+        brief = self.origin["brief"]
+        call = call_in(brief)
+        return Call(
+            call.is_read_only,
+            call.after if call.is_read_only else self.origin["work"] or None,
+            (*call.earlier, self.task_id),
+            (*call.prompts, brief["prompt"]),
+            call.summary or self.answer[:SUMMARY_CHARS],
+        )
+
+
+async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Work[Any]:
+    """Run an agent, and continue its conversation until its output has the type `hint`."""
+    try:
+        request = "" if hint is str else _TYPED + json_text(values.schema_of(hint))
+    except values.InvalidValue as error:
+        raise Failed(f"an agent cannot return this `output` type: {error}", retry=False) from error
+    cost_usd = 0.0
+    for _ in range(1 + CORRECTIONS_MAX):
+        text = "\n\n".join(filter(None, (prompt, _READ_ONLY if call.is_read_only else "", request)))
+        brief = msgspec.json.decode(msgspec.json.encode({"prompt": text, CALL: call}))
+        result = await _child(CALL_KIND, queue, title, brief)
+        answer, cost_usd = result["answer"], cost_usd + result["cost_usd"]
+        branch = {name: result[name] for name in WORK_FIELDS if result["branch"] and name in result}
+        origin = {"queue": queue, "title": title, "brief": brief, "work": branch}
+        changes = result.get("diff", ""), result.get("files", []), result.get("commit")
+        work = Work(answer, answer, *changes, cost_usd, result["task"], origin)
+        try:
+            return work if hint is str else replace(work, output=values.from_json(_json_in(answer), hint))
+        except (values.InvalidValue, msgspec.DecodeError) as error:
+            prompt, call = f"Your result is not valid: {error}. Report it again.", work._next_call()
+            problem = f"its output is still not valid after {CORRECTIONS_MAX} corrections: {error}"
+    raise TaskFailed(work.task_id, "done", problem)
+
+
+def _json_in(answer: str) -> Any:
+    """Decode the last JSON block of an answer, or else the whole answer."""
+    return msgspec.json.decode([answer, *JSON_BLOCK.findall(answer)][-1])
+
+
+async def _child(kind: str, queue: str, title: str, brief: Any, **fields: str) -> Any:
+    """Run a child task on a swarm's worker, and return its output."""
+    if not isinstance(context := current_context(), TaskContext):
+        raise Failed("coding agents can be used only inside a task that is an `async def`", retry=False)
+    spec = {"kind": kind, "title": shortened(title, 2 * TITLE_CHARS), "brief": brief, "uses": [], **fields}
+    task: Any = _SwarmTask(
+        kind, spec if interceptor.get() else spec | {"queue": queue}
+    )  # a test has no swarm
+    return await context.call(task)
+
+
+@dataclass(frozen=True)
+class _SwarmTask:
+    """What `context.call` needs of a `Task`, for a child whose input and output are plain JSON."""
+
+    name: str
+    spec: dict[str, Any]
+
+    def child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        return dict(self.spec)
+
+    def _arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Any:
+        return self.spec["brief"]
+
+    def _restore(self, output: Any, exact: Any) -> Any:
+        return output

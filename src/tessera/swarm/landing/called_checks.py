@@ -1,0 +1,38 @@
+"""Run the check on a call's commit for `Work.check`, without landing anything."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from tessera.swarm import blockers, config
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git.command import GitKilled
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.check import Checker, label_for
+from tessera.swarm.lifecycle.work import work_in
+from tessera.swarm.runners.earlier_work import missing, starting_point
+from tessera.swarm.transcript import recording
+from tessera.worker import Context, Failed, Release
+
+
+def run(repository: Repository, checker: Checker, context: Context, say: Callable[[str], object]) -> Any:
+    """Return the output of a check's task, or a `Release` if it has to run later."""
+    if not repository.landing.check:
+        raise Failed(f"there is nothing to run: set `check` under [landing] in {config.FILE}", retry=False)
+    work, title = work_in(context.lease.brief["work"]), context.handover.title.removeprefix("Check: ")
+    context.shows_life(lambda: True)  # the check has its own time limit
+    try:
+        if work and not repository.obtain(work.commit):
+            raise Blocked(Kind.REMOTE, missing(repository, work))
+        commit = work.commit if work else starting_point(repository)
+        failure = checker.run(commit, lambda: context.lost or context.stopping, label=label_for([title]))
+    except Blocked as blocked:
+        return blockers.report(context, blocked, f"cannot check yet: {title}", say)
+    except GitKilled:
+        return Release(1)
+    blockers.resolve(context)
+    return {
+        "passed": not failure,
+        "output": recording.current().redact(failure.describe("this work")) if failure else "",
+    }

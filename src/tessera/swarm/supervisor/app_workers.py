@@ -1,0 +1,86 @@
+"""The Python app that `tessera up --app` runs beside the agents, and the workflow that it starts."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import msgspec
+
+from tessera.core.atomic_write import atomic_write
+from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED_STATES
+from tessera.core.supervised_process import Part
+from tessera.durable import App, Task
+from tessera.library import Tessera
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.runners.programs import TESSERA
+
+
+class AppWorkers:
+    """An app's worker process, and optionally one run of a workflow. The swarm stops when that has ended.
+
+    A file names the run until its result has been shown, so the same command continues it after a crash.
+    """
+
+    def __init__(
+        self, address: str, app: App, task: Task[..., Any] | None, brief: Any, checkout: Checkout
+    ) -> None:
+        """`address` is for `tessera work`. Raise `InvalidValue` unless `brief` has the task's arguments."""
+        self.task, self.task_id = task, ""
+        self._address, self._app = address, app
+        self._arguments = task._declaration.parameters.arguments(brief) if task else {}
+        call = hashlib.sha256(msgspec.json.encode([task and task.name, brief], order="sorted"))
+        self._file = checkout.control_path(f"workflow.{call.hexdigest()[:16]}")
+
+    def part(self, name: str, env: Mapping[str, str], runtime: Runtime) -> Part:
+        """Return the process of the worker `name`. Raise `InvalidRequest` if the app has another store."""
+        if (
+            self._app._connection.given is not None
+            and self._app.location != App(env["TESSERA_STORE"]).location
+        ):
+            raise InvalidRequest(
+                f"{self._address} uses {self._app.location}, which is not the swarm's store: remove the"
+                " store from `tessera.App(...)`, or pass it as --store"
+            )
+        return Part(
+            name,
+            (*TESSERA, "work", self._address, "--worker", name, "--quiet", "--grace", "20"),
+            env,
+            runtime,
+        )
+
+    def start(self, store: Tessera, say: Callable[[str], object], runtime: Runtime) -> list[str]:
+        """Create and return the app's queues. Start the workflow, or continue it. A dead one is retried."""
+        with self._app.using(store):
+            self._app.setup()
+            if self.task is not None:
+                if not self._file.exists():
+                    with atomic_write(self._file) as file:
+                        file.write(runtime.new_id("t_").encode())
+                self.task_id = self._file.read_text()
+                if self.task.options(task_id=self.task_id).enqueue(**self._arguments).state() == "dead":
+                    store.requeue(store.task(self.task_id, follow=True).task_id)
+                say(f"running {self.task.name} as the task {self.task_id}")
+        return self._app.queues
+
+    def has_ended(self, store: Tessera) -> bool:
+        """Return True if there is a workflow, and it has ended."""
+        return bool(self.task_id) and store.task(self.task_id, follow=True).state in ENDED_STATES
+
+    def report(self, store: Tessera, show: Callable[[str], object]) -> str | None:
+        """Show the workflow's result as JSON. If it has none, return the reason and what to do."""
+        task = store.task(self.task_id, follow=True)
+        if task.state == "done":
+            show(msgspec.json.encode(store.result(task.task_id, timeout=0)).decode())
+        elif task.state != "cancelled":
+            problem = f"failed: {task.last_error}" if task.state == "dead" else "has not finished."
+            return (
+                f"{task.kind} {problem}\nRun this command again to continue with its finished work. To start"
+                f" afresh, first delete {self._file}"
+                + ("" if task.state == "dead" else f" and cancel {task.task_id}")
+            )
+        self._file.unlink(missing_ok=True)
+        return None if task.state == "done" else f"{task.kind} was cancelled: {task.cancel_reason}"

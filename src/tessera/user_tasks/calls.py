@@ -1,0 +1,40 @@
+"""The stored formats of a call: an agent's task that a durable workflow has started. Do not rename fields.
+
+The worker of a call enqueues no landing, and its lander no further round. The workflow creates those as its
+own children.
+
+Why: docs/decisions/swarm.md#a-workflow-owns-the-tasks-of-its-calls
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct
+
+from tessera.core.names import CALL_KIND as CALL_KIND
+
+CHECK_KIND: Final = "tessera.check"  # in a landing queue: runs the check on the commit in its brief
+CALL: Final = "tessera_call"  # the key of `Call` in a brief
+UNLANDED_DAYS: Final = 7  # after a workflow has ended, until the branches of its calls are deleted
+JSON_BLOCK: Final = re.compile(r"```json(.*?)```[ \t\r]*$", re.DOTALL | re.MULTILINE)  # a typed output
+
+
+class Call(Struct, frozen=True, omit_defaults=True):
+    """How a call differs from an ordinary task."""
+
+    is_read_only: bool = False  # its changes are discarded
+    after: dict[str, Any] | None = None  # the branch and commit of the work from which it starts
+    earlier: tuple[str, ...] = ()  # the ids of the calls whose conversation it continues, oldest first
+    prompts: tuple[str, ...] = ()  # of those calls, in case the conversation is not available
+    summary: str = ""  # the first one's answer, for the commit message
+
+
+def call_in(brief: Any) -> Call:
+    """Return the options in a task's input. An ordinary task or an agent's subtask has the defaults."""
+    with suppress(KeyError, TypeError, msgspec.ValidationError):
+        return msgspec.convert(brief[CALL], Call)
+    return Call()

@@ -1,0 +1,100 @@
+"""Workflows that call coding agents, with the fakes of `run_task`."""
+
+import asyncio
+from dataclasses import dataclass
+from unittest.mock import Mock
+
+import pytest
+
+import tessera
+from examples.coding_agents.best_of_three import solve
+from examples.coding_agents.migrate import migrate
+from examples.coding_agents.nightly import update_dependencies
+from tessera.durable import Work
+from tessera.testing import run_task
+from tessera.worker import Failed
+
+coder = tessera.CodingAgent()
+
+
+@dataclass
+class Verdict:
+    approved: bool
+    comment: str = ""
+
+
+def run(function, **options):
+    return run_task(tessera.App().task(function), **options)
+
+
+def test_the_migration():
+    result = run_task(
+        migrate, fake_agent=lambda prompt: ["a", "b"] if prompt.startswith("List") else "Ported."
+    )
+
+    assert sorted(result.landed) == ["Port a to httpx", "Port b to httpx"]
+    assert len(set(result.result)) == 2
+
+
+def test_best_of_three_lands_one_solution():
+    agent = Mock(side_effect=["one", RuntimeError("too hard"), "three", 2, 1])
+
+    result = run_task(solve, "Be fast", fake_agent=agent)
+
+    assert result.landed == ["Be fast"]
+    assert result.prompts[-1].startswith("Your result is not valid")
+    assert run_task(solve, "Be fast", fake_agent="Done.", fake_check=False).landed == []
+
+
+def test_the_nightly_chore_repairs_its_work():
+    result = run_task(
+        update_dependencies, fake_agent="Done.", fake_check=lambda prompt: prompt.startswith("Fix")
+    )
+
+    assert [prompt.split()[0] for prompt in result.prompts] == ["Update", "Fix"]
+    assert len(result.landed) == 1
+
+
+def test_an_invalid_output_is_corrected_twice_at_most():
+    async def flow(context):
+        return (await coder.run("Judge", output=Verdict)).output
+
+    valid = Verdict(True, "Use ```json``` blocks")
+    assert run(flow, fake_agent=Mock(side_effect=["yes", {"approved": "yes"}, valid])).result == valid
+    agent = Mock(return_value="yes")
+    with pytest.raises(tessera.TaskFailed, match="still not valid after 2 corrections"):
+        run(flow, fake_agent=agent)
+    assert agent.call_count == 3
+
+
+def test_work_passes_between_tasks_and_lands_once():
+    app = tessera.App()
+
+    @app.task
+    async def write(context, name: str) -> Work[Verdict]:
+        return await coder.run(f"Write {name}", output=Verdict)
+
+    @app.task
+    async def flow(context):
+        work = await context.call(write, "a")
+        assert work.output == Verdict(True)
+        return [*await asyncio.gather(work.land(), work.land()), await work.land()]
+
+    result = run_task(flow, fake_agent=Verdict(True))
+
+    assert (len(set(result.result)), result.landed) == (1, ["Write a"])
+
+
+def test_mistakes_are_explained():
+    async def lands_a_report(context):
+        await (await coder.run("Look", read_only=True)).land()
+
+    def blocking(context):
+        asyncio.run(coder.run("Look"))
+
+    with pytest.raises(Failed, match="read-only, so it has nothing to land"):
+        run(lands_a_report, fake_agent="Seen.")
+    with pytest.raises(Failed, match="async def"):
+        run(blocking)
+    with pytest.raises(AssertionError, match="pass `fake_agent`"):
+        run(lands_a_report)
