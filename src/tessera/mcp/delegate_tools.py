@@ -74,7 +74,7 @@ _DESCRIPTIONS: Final = {
 _FIELDS: Final = {
     "task": "A title line, then complete instructions. The agent sees only committed files, and nothing of "
     "this conversation.",
-    "report": "Ask for an answer instead of changes.",
+    "report": "Ask only for an answer. Any changes are discarded.",
     "queue": "A queue in swarm.toml, which selects the agents. Default: the first.",
     "idempotency_key": "Set a new value to run an identical task again.",
     "answer_offset": "To read the rest of a long answer, pass the previous result's `answer_offset`.",

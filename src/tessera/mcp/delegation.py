@@ -16,7 +16,7 @@ from tessera.core.safe_text import shortened
 from tessera.core.user_name import user_name
 from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Request, Status, Tell
 from tessera.queue.models import TaskView
-from tessera.user_tasks import acceptance, chains, steering, stored
+from tessera.user_tasks import acceptance, calls, chains, steering, stored
 from tessera.user_tasks.related_tasks import Lookups
 
 if TYPE_CHECKING:
@@ -85,6 +85,7 @@ class Delegation:
         brief: dict[str, Any] = {"do": _quoted("task", text)}
         if request.report:
             brief = {"do": f"{brief['do']}\n\nDo not change any file.", acceptance.REPORT: True}
+            brief[calls.CALL] = msgspec.to_builtins(calls.Call(is_read_only=True))
         title = shortened(text.splitlines()[0], TITLE_CHARS_MAX)
         self.store.enqueue(queue=queue, kind="task", brief=brief, task_id=task_id, title=title)
         return self._progress(task_id)

@@ -15,11 +15,14 @@ pytestmark = pytest.mark.slow
 
 
 def delegating() -> Steps:
-    """Delegate a task, wait for it, and reply with its result."""
-    progress = document((yield Call("delegate", {"task": "Write hello.txt"})))
-    while not progress["finished"] and "user_action" not in progress:
-        progress = document((yield Call("status", {"task_id": progress["task_id"]})))
-    yield Say(json.dumps(progress))
+    """Delegate a task as a report and then as a change, and reply with both results."""
+    results = {}
+    for name in ("report", "change"):
+        progress = document((yield Call("delegate", {"task": "Write hello.txt", "report": name == "report"})))
+        while not progress["finished"] and "user_action" not in progress:
+            progress = document((yield Call("status", {"task_id": progress["task_id"]})))
+        results[name] = progress
+    yield Say(json.dumps(results))
 
 
 def working() -> Steps:
@@ -29,7 +32,7 @@ def working() -> Steps:
 
 
 def test_claude_delegates_and_codex_does_the_work(home: Home, model: Model) -> None:
-    """The answer, the files and the landed commit come back to Claude Code."""
+    """The answer, the files and the landed commit come back to Claude Code. A report lands nothing."""
     model.script_for = lambda request: working if "# Your task" in "".join(request.prompts) else delegating
     home.env["TESSERA_PORT"] = "0"
     home.run("tessera", "init", "--no-sandbox", "--count", "1", "--agent", "codex")
@@ -38,8 +41,10 @@ def test_claude_delegates_and_codex_does_the_work(home: Home, model: Model) -> N
     home.start("tessera", "up")
     until(lambda: "tessera top" in (home.path / "log").read_text(), "the swarm to start")
 
-    result = document(home.run("claude", "--allowedTools", "mcp__tessera", "-p", "Delegate the greeting."))
+    results = document(home.run("claude", "--allowedTools", "mcp__tessera", "-p", "Delegate the greeting."))
 
+    result, reported = results["change"], results["report"]
+    assert (reported["status"], reported["answer"]) == ("finished without changes", "Wrote hello.txt.")
     assert result["status"] == "landed", (result, (home.path / "log").read_text())
     assert (result["answer"], result["files"]) == ("Wrote hello.txt.", ["hello.txt"])
     assert home.run("git", "show", f"{result['commit']}:hello.txt") == "hello\n"
