@@ -72,6 +72,14 @@ CALLS: dict[str, Call] = {
         task, 1, 1, [{"kind": "message", "text": "Done."}]
     ),
     "transcript": lambda key, queue, task: key.transcript(task),
+    "append_streams": lambda key, queue, task: key.append_streams(
+        [{"task_id": task, "fencing_token": 1, "key": "k", "parts": []}]
+    ),
+    "stream": lambda key, queue, task: key.stream(task),
+    "streams": lambda key, queue, task: key.streams([{"task_id": task}]),
+    "send_message": lambda key, queue, task: key.send_message(task, 1),
+    "start_step": lambda key, queue, task: key.start_step(task, 1),
+    "workflow_cost": lambda key, queue, task: key.workflow_cost(task),
     "reclaim": lambda key, queue, task: key.reclaim(task, 1),
     "announce_worker": lambda key, queue, task: key.announce_worker("w", [queue], 1),
     "record_steps": lambda key, queue, task: key.record_steps(task, 1, [{"key": "a", "name": "a"}]),

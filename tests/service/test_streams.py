@@ -1,10 +1,11 @@
-"""The event log as server-sent events."""
+"""The event log and tasks' streams as server-sent events."""
 
 from __future__ import annotations
 
 import http.client
 import json
 import time
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -17,21 +18,32 @@ class StreamClient:
     """An event stream client."""
 
     def __init__(
-        self, service: RunningService, query: str = "follow=true", key: str = "", **headers: str
+        self,
+        service: RunningService,
+        query: str = "follow=true",
+        key: str = "",
+        path: str = "/v1/events",
+        **headers: str,
     ) -> None:
         self._connection = http.client.HTTPConnection(HOST, service.port, timeout=20)
         given = {"authorization": f"Bearer {key or service.admin}", **headers}
-        self._connection.request("GET", f"/v1/events?{query}", headers=given)
+        self._connection.request("GET", f"{path}?{query}", headers=given)
         self.answer = self._connection.getresponse()
 
     def event(self) -> dict[str, Any] | None:
         """Read and validate the next event, or return None at the end of the stream."""
+        if (fields := self.fields()) is None:
+            return None
+        event = json.loads(fields["data"])
+        assert (fields["id"], fields["event"]) == (str(event.get("seq") or event["id"]), event["type"])
+        return dict(event)
+
+    def fields(self) -> dict[str, str] | None:
+        """Read the fields of the next event, or return None at the end of the stream."""
         fields: dict[str, str] = {}
         while line := self.answer.readline().decode():
             if line == "\n" and "data" in fields:
-                event = json.loads(fields["data"])
-                assert (fields["id"], fields["event"]) == (str(event["seq"]), event["type"])
-                return dict(event)
+                return fields
             name, _, value = line.rstrip("\n").partition(": ")
             fields[name] = value
         return None
@@ -82,6 +94,33 @@ def test_last_event_id_resumes_a_stream(service: RunningService) -> None:
     for wrong in ("x", "-1", "\xb2", "9" * 17, "9" * 5_000):
         reply = service.get("/v1/events?follow=true", headers={"last-event-id": wrong})
         assert (reply.status, reply.code) == (400, "invalid_request")
+
+
+def test_a_task_stream_resumes_resets_and_ends(service: RunningService) -> None:
+    """A reader continues in the middle of an append, and the response ends with the task."""
+    task_id = service.enqueue(service.queue("chat"))
+    path = f"/v1/tasks/{task_id}/stream"
+    with tessera.Client(f"http://{HOST}:{service.port}", service.admin) as client:
+        held = {"task_id": task_id, "fencing_token": client.claim("chat", "w").fencing_token}
+
+        def emit(key: str, *chunks: str | None) -> None:
+            parts = [{"step": "s", "name": "say", "chunks": each} for each in chunks]
+            client.append_streams([held | {"key": key, "parts": parts}])
+
+        emit("first", '["a", {"text":\n"b\\n"}]')
+        with closing(StreamClient(service, path=path)) as follower:
+            assert follower.answer.headers["content-type"] == "text/event-stream"
+            last = {"last-event-id": follower.event()["id"]}
+        with closing(StreamClient(service, path=path, **last)) as follower:
+            assert follower.event()["data"] == {"text": "b\n"}
+            emit("second", None, '["c"]')
+            client.submit(**held, output=None, idempotency_key=task_id)
+            assert (follower.event()["type"], follower.event()["data"]) == ("reset", "c")
+            assert follower.fields() == {"event": "end", "data": '{"state":"done"}'}
+            assert follower.fields() is None
+
+    assert service.get(f"{path}?follow=true", headers={"last-event-id": "x"}).code == "invalid_request"
+    assert service.get(f"{path}?follow=true", key=service.key(queues=["other"])).code == "forbidden"
 
 
 def test_events_from_another_process_are_streamed(service: RunningService) -> None:

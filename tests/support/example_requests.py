@@ -55,6 +55,15 @@ REQUESTS: dict[str, dict[str, Any]] = {name: {} for name in SURFACE} | {
     "notes": {"task_id": "t"},
     "append_transcript": {**LEASE, "first_number": 1, "entries": [{"kind": "message", "text": "Done."}]},
     "transcript": {"task_id": "t"},
+    "append_streams": {
+        "appends": [{**LEASE, "key": "i", "parts": [{"step": "s", "name": "say", "chunks": '["Hello"]'}]}]
+    },
+    "stream": {"task_id": "t"},
+    "streams": {"streams": [{"task_id": "t"}]},
+    "send_message": {"task_id": "t", "value": 1},
+    "start_step": LEASE,
+    "rerun": {"task_id": "t"},
+    "workflow_cost": {"task_id": "t"},
     "reclaim": LEASE,
     "announce_worker": {"worker": "w", "queues": ["q"], "slots": 1},
     "record_steps": {**LEASE, "steps": [{"key": "a", "name": "a"}]},

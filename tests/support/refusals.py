@@ -21,6 +21,7 @@ Dump = dict[str, list[tuple[Any, ...]]]
 # `internal` (unexpected error). REFUSALS lists the other codes of each operation.
 EVERY_VERB = frozenset({"unauthorized", "unavailable", "internal"})
 _LEASE = {"invalid_request", "not_found", "forbidden", "scope_denied", "stale_lease"}
+_CHANGE = {"invalid_request", "not_found", "forbidden", "scope_denied", "invalid_state"}
 REFUSALS: dict[str, set[str]] = {
     "define_queue": {"invalid_request", "scope_denied", "forbidden"},
     "pause_queue": {"invalid_request", "scope_denied", "forbidden", "not_found"},
@@ -83,6 +84,13 @@ REFUSALS: dict[str, set[str]] = {
     "notes": {"invalid_request", "not_found", "forbidden"},
     "ask": _LEASE,
     "append_transcript": _LEASE,
+    "append_streams": _LEASE,
+    "stream": {"invalid_request", "not_found", "forbidden"},
+    "streams": {"invalid_request", "not_found", "forbidden"},
+    "send_message": _CHANGE | {"idempotency_conflict"},
+    "start_step": _LEASE,
+    "rerun": _CHANGE | {"idempotency_conflict"},
+    "workflow_cost": {"invalid_request", "not_found", "forbidden"},
     "reclaim": _LEASE,
     "announce_worker": {"invalid_request", "not_found", "forbidden"},
     "record_steps": _LEASE,

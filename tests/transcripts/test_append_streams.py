@@ -1,9 +1,9 @@
-"""Appends to a stream are fenced and idempotent."""
+"""Appends to a stream are fenced and idempotent, and a reader needs access to the task's queue."""
 
-import pytest
-
-from tessera.errors import StaleLease
+from tests.support.refusals import refused
 from tests.support.streams import events_of, shown
+
+VERBS = ("append_streams", "stream", "streams")
 
 
 def test_a_stale_writer_adds_nothing_and_a_repeat_adds_nothing(harness, lease):
@@ -12,6 +12,25 @@ def test_a_stale_writer_adds_nothing_and_a_repeat_adds_nothing(harness, lease):
 
     assert [harness.store.append_streams([append]).stored for _ in range(2)] == [1, 0]
     harness.store.release("t", 1)
-    with pytest.raises(StaleLease):
-        harness.store.append_streams([append | {"key": "other"}])
+    refused(harness, "stale_lease", harness.store.append_streams, [append | {"key": "other"}])
     assert shown(events_of(harness.store, "t")) == "a"
+
+
+def test_rejections(harness, lease):
+    store, outsider = harness.store, harness.key(queues=["other"])
+    append = {"task_id": "t", "fencing_token": 1, "key": "k", "parts": []}
+    refused(harness, "not_found", store.append_streams, [append, append | {"task_id": "none"}])
+    refused(harness, "forbidden", outsider.append_streams, [append])
+    refused(harness, "scope_denied", harness.key().append_streams, [append])
+    no_array = append | {"parts": [{"step": "s", "name": "say", "chunks": "{}"}]}
+    for appends in ([append, append], [no_array]):
+        refused(harness, "invalid_request", store.append_streams, appends)
+
+    own = harness.enqueue(harness.queue("other"))
+    refused(harness, "not_found", store.stream, "none")
+    refused(harness, "forbidden", outsider.stream, "t")
+    for cursor in ("x", store.stream("t").cursor):  # the cursor of another task does not lead to its stream
+        refused(harness, "invalid_request", outsider.stream, own, cursor)
+    refused(harness, "not_found", store.streams, [{"task_id": "none"}])
+    refused(harness, "forbidden", outsider.streams, [{"task_id": own}, {"task_id": "t"}])
+    refused(harness, "invalid_request", store.streams, [])

@@ -23,12 +23,12 @@ CARRIED = (
     "instructions", "limits", "limit_states", "schedules", "records", "record_heads", "nouns", "reflexes",
     "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
     "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
-    "task_waits", "group_members",
+    "task_waits", "group_members", "task_messages", "budgets",
 )  # fmt: skip
 REBUILT = (
     "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
     "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
-    "instructions_shown", "import_links", "uploads", "node_roles", "shared_turns", "workers",
+    "instructions_shown", "import_links", "uploads", "node_roles", "shared_turns", "workers", "permits",
 )  # fmt: skip
 OMITTED = {
     "events": ["events"],
@@ -102,7 +102,15 @@ class Scenario:
         self.store = self.store.as_key(key.key)
         for name in ("removed", "emptied", "work", "flow", "idle"):
             self.store.define_queue(name, max_attempts=1, backoff_base_seconds=0)
-        for part in (self._retention, self._waits, self._tasks, self._lineage, self._settings, self._files):
+        for part in (
+            self._retention,
+            self._waits,
+            self._chat,
+            self._tasks,
+            self._lineage,
+            self._settings,
+            self._files,
+        ):
             part()
         return self
 
@@ -242,6 +250,19 @@ class Scenario:
         self.submit(self.claim("work", "member"))
         self.store.update_waits(*held, questions=questions[1:], suspend=True, needs_cleanup=True)
 
+    def _chat(self) -> None:
+        store = self.store
+        held = "chat", self.lease("chat", "work", budget_usd=0.5, budget_tokens=9).fencing_token
+        parts = [{"step": "s", "name": "say", "chunks": chunks} for chunks in ('["a"]', None, '["ü", 1.0]')]
+        store.append_streams([{"task_id": "chat", "fencing_token": held[1], "key": "k", "parts": parts}])
+        for value in ("\0\ufdd0ü", {"a": None}):
+            store.send_message("chat", value)
+        step = {"key": "a", "name": "a", "input": '{"text": "ü"}', "cost_usd": 0.75, "input_tokens": 3}
+        store.record_steps(*held, [step])
+        store.start_step(*held)
+        store.update_waits(*held, mailboxes=[{"name": "default", "after": 1}])
+        store.release(*held, 1_000 * 60)
+
     def _settings(self) -> None:
         store = self.store
         store.define_queue("idle", weight=3, lease_seconds=99, paused=True, max_crashes=2)
@@ -250,7 +271,7 @@ class Scenario:
         store.define_limit("work", at_once=9, per_minute=99)
         store.define_limit("work", kind="k", at_once=2)
         store.define_limit("work", resource="api*", at_once=1)
-        store.define_shared_limit("provider:*", at_once=4, per_minute=120)
+        store.define_shared_limit("provider:*", at_once=4, per_minute=120, tokens_per_minute=9_000)
         store.pause_starts("work", DAY, resource="api", reason="rate limited")
         store.pause_starts("work", DAY, kind="k", reason="maintenance")
         task = {"queue": "idle", "kind": "news", "brief": {}}

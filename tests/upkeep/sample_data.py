@@ -52,6 +52,8 @@ def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
     blobs = [store.put_step_blob("held", held.fencing_token, b'"a large output"')]
     steps = [{"key": "a", "name": "a", "output": 1}, {"key": "b", "name": "b", "blobs": blobs}]
     store.record_steps("held", held.fencing_token, steps)
+    store.start_step("held", held.fencing_token, budget_usd=0.1, budget_tokens=2**53 - 1)
+    store.send_message("held", {"text": "Hello"})
     store.note("a note", "held")
     store.set_instructions("q", "Read first.")
     claimed("lapsed")

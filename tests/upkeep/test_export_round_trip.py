@@ -105,6 +105,7 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
         "queues.backoff_base_seconds",
         "counts.cancelled",
         "group_members.wake_set",  # an import wakes the parent instead
+        "task_waits.awaited",  # an import wakes the task instead
     }
 
 

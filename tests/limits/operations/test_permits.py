@@ -1,5 +1,9 @@
 """Shared limits count the steps that ask for a permit."""
 
+from tests.support.refusals import refused
+
+VERBS = ("start_step",)
+
 
 def start(harness, permit, task_id="t"):
     return harness.store.start_step(task_id, 1, uses=["llm"], permit=permit)
@@ -31,3 +35,12 @@ def test_steps_and_tasks_are_counted_separately(harness):
     harness.leased(task_id="t", uses=["llm"])
 
     assert start(harness, "a").may_start
+
+
+def test_rejections(harness, lease):
+    store = harness.store
+    refused(harness, "invalid_request", store.start_step, "t", 1, uses=["llm"])
+    refused(harness, "not_found", store.start_step, "none", 1)
+    refused(harness, "stale_lease", store.start_step, "t", 2)
+    refused(harness, "forbidden", harness.key(queues=["other"]).start_step, "t", 1)
+    refused(harness, "scope_denied", harness.key().start_step, "t", 1)

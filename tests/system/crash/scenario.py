@@ -40,6 +40,7 @@ class Scenario(DataSteps):
         self.handover()
         self.limiting()
         self.waiting()
+        self.chatting()
         self.reclaiming()
         self.documents()
         self.files()
@@ -87,6 +88,22 @@ class Scenario(DataSteps):
         )
         self.finish("w.x", "limited")
         self.finish("w", "limited")
+
+    def chatting(self) -> None:
+        """Let task m stream, receive a message and spend its budget. Then run it again."""
+        store, part = self.store, {"step": "s", "name": "say", "chunks": '["a"]'}
+        task = dict(queue="limited", kind="k", brief={}, task_id="m", budget_usd=1)
+        self.step("enqueue m", lambda: store.enqueue(task))
+        token = self.claim("m", "limited")
+        append = dict(task_id="m", fencing_token=token, key="k", parts=[part])
+        self.step("stream", lambda: store.append_streams([append]))
+        self.step("send", lambda: store.send_message("m", "hello", key="once"))
+        self.step("spend", lambda: store.record_steps("m", token, [{"key": "a", "name": "a", "cost_usd": 1}]))
+        self.step("start a step", lambda: store.start_step("m", token))
+        self.step("allow", lambda: store.answer(store.questions("m").questions[0].question_id, "allow"))
+        self.finish_held("m", token)
+        self.step("rerun m", lambda: store.rerun("m", new_task_id="m2"))
+        self.finish("m2", "limited")
 
     def settings(self) -> None:
         store = self.store

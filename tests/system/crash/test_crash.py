@@ -84,6 +84,8 @@ def final_state(path: str) -> dict[str, Any]:
                 for job in store.jobs().jobs
             ],
             "steps": [(step.key, step.blobs) for step in store.steps("p").steps],
+            "stream": [event.data for event in store.stream("m").events],
+            "budget": (store.workflow_cost("m").budget, len(store.questions("m").questions)),
             "records": [
                 [
                     (version.store, version.key, version.version, version.value)

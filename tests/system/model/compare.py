@@ -12,9 +12,11 @@ import msgspec
 
 from tessera import Tessera
 from tessera.core.errors import TesseraError
+from tests.support.streams import events_of
 from tests.system.model.event_rules import TRANSITIONS
 from tests.system.model.expect import Fields, expect, require
 from tests.system.model.spec import Model
+from tests.system.model.spec.applications import stream_view
 from tests.system.model.spec.entities import KINDS, SECOND, STATES, Event, sha256, wire_time
 from tests.system.model.spec.handover import handover_view, instructions_view, note_view, question_view
 from tests.system.model.spec.jobs import job_view
@@ -91,6 +93,7 @@ def compare_everything(model: Model, store: Tessera) -> None:
     compare_workflows(model, store)
     _compare_results(model, store)
     _compare_steps(model, store)
+    _compare_streams_and_budgets(model, store)
     _compare_tombstones(model, store)
     _compare_health(model, store)
     for task_id, task in model.removed.items():
@@ -130,6 +133,17 @@ def _compare_steps(model: Model, store: Tessera) -> None:
             expect("step blob", store.step_blob(task_id, digest), data, task_id)
     charged = sum(cost.cost_usd for cost in store.costs().models if cost.name == MODEL)
     expect("every step is charged once", charged, model.step_costs)
+
+
+def _compare_streams_and_budgets(model: Model, store: Tessera) -> None:
+    for task_id, task in model.tasks.items():
+        if any(member.stream for member in model.lineage(task)):
+            events = [(event.type, event.step, event.data) for event in events_of(store, task_id)]
+            expect("stream", events, stream_view(model, task), task_id)
+        if budget := task.budget:
+            question_id = budget.question and budget.question.question_id
+            expected = Fields(usd=budget.allowed, spent_usd=budget.spent, question_id=question_id)
+            expect("budget", plain(store.workflow_cost(task_id).budget), expected, task_id)
 
 
 def compare_workflows(model: Model, store: Tessera) -> None:

@@ -21,7 +21,7 @@ EXEMPT = {
     ),
     "reclaim": "tests/queue/test_reclaim.py checks it against limits, locks, edits and cancellations",
     "announce_worker": "it changes no task, and tests/queue/test_crashes.py checks its effect on claims",
-    "update_waits": "tests/waits/test_histories.py checks it in random histories of its own",
+    "rerun": "it enqueues an independent task, and conformance/test_t34_applications.py checks the copy",
     "append_transcript": "a transcript changes no task, and no other operation reads it",
     "update_statistics": "it changes no task, and tests/statistics compares its totals with a recount",
     "dismiss_alert": "only a running service with alert rules creates alerts, and dismissing changes no task",
@@ -70,6 +70,12 @@ WORKFLOW = (
     "a requeued task receives steps with blobs",
     "retention removes steps with blobs",
     "an export has inherited steps",
+    "a stream continues after a requeue",
+    "a message wakes a task",
+    "a requeued task receives a message",
+    "a child spends its parent's budget",
+    "an answer wakes a task that waits for budget",
+    "an export has a task that waits for a message or for budget",
 )
 # Further situations that the larger run on SQLite must reach.
 OTHER = (

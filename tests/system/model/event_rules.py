@@ -25,5 +25,5 @@ TRANSITIONS = {
 # Task events that do not change the task's state.
 INFORMATIONAL = (
     "job_registered", "job_updated", "jobs_cancel_requested", "dismissed", "edited", "noted",
-    "asked", "answered",
+    "asked", "answered", "message_sent",
 )  # fmt: skip

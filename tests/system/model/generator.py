@@ -7,6 +7,7 @@ meets retention. So scenarios steer towards these, interleaved with random calls
 from __future__ import annotations
 
 import hashlib
+import json
 import random
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -27,6 +28,7 @@ UNIQUE_KEYS = ("k1", "k2")
 ACCOUNTS = ("account:a", "account:b")
 PATHS = ("path:src", "path:src/api", "path:src/api/v1", "path:src/ui", "path:docs")
 RETENTION_DAYS = (0, 0, 20 / 86_400, 80 / 86_400)
+MAILBOXES = ("default", "other")
 UNFINISHED_TASKS = 12  # above this number, few tasks are added
 
 
@@ -94,7 +96,7 @@ class Generator:
         spec |= self.resources()
         spec |= self.optional(0.2, priority=[-1, 1, 5], effect_class=EFFECT_CLASSES)
         spec |= self.optional(0.1, delay_seconds=[0.5, 3, 20], cancel_after_seconds=[25, 70], title=["Title"])
-        spec |= self.optional(0.15, task_id=TASK_IDS)
+        spec |= self.optional(0.15, task_id=TASK_IDS, budget_usd=[1, 2])
         if self.chance(0.2):
             spec["unique_key"] = self.pick(UNIQUE_KEYS)
             spec |= self.pick([{}, {}, {"unique_until": "claimed"}, {"unique_seconds": 30}])
@@ -130,6 +132,7 @@ class Generator:
             self.claim: 16 if any(task.state == "ready" for task in tasks) else 2,
             self.use_lease: 24 if any(task.lease for task in tasks) else 0,
             self.use_stale_lease: 3,
+            self.application: 3,
             self.resume: 5 if any(task.parked for task in tasks) else 0.5,
             self.requeue: 7 if any(task.failed for task in tasks) else 0.5,
             self.bulk_change: 8,
@@ -202,6 +205,29 @@ class Generator:
             result = {"blobs": [hashlib.sha256(data).hexdigest() for data in blobs]}
         cost = {"model": MODEL, "cost_usd": 1} if self.chance(0.5) else {}
         return {"key": self.pick(["a", "b", "c"]), "name": PRIVATE, **result, **cost}
+
+    def application(self) -> Call:
+        """Use a stream, a mailbox or a budget."""
+        name = self.targets(lambda task: task.lease)[0]
+        box = {"name": self.pick(MAILBOXES), "after": self.pick([0, 1, 2])}
+        recipient = self.targets(lambda task: task.lease or task.suspended_in)[0]
+        options = self.optional(0.4, mailbox=MAILBOXES, key=["once", "again"])
+        return self.pick(
+            [
+                self.emit(name),
+                call(
+                    "send_message", task_id=recipient, value=self.pick([PRIVATE, self.document()]), **options
+                ),
+                call("update_waits", task_id=name, mailboxes=[box], suspend=self.chance(0.6)),
+                call("update_waits", task_id=name, suspend=True, await_budget=True),
+                call("start_step", task_id=name, **self.optional(0.5, budget_usd=[1])),
+            ]
+        )
+
+    def emit(self, name: str) -> Call:
+        chunks = [json.dumps([self.document(), self.number]), self.pick([None, "[]", "[1]"])]
+        parts = [{"step": self.pick("xy"), "name": PRIVATE, "chunks": each} for each in chunks]
+        return call("append_streams", appends=[{"task_id": name, "key": self.pick("abc"), "parts": parts}])
 
     def use_stale_lease(self) -> Call:
         """Repeat a submit, reuse its key for another task, or use a token that is not the latest."""
@@ -316,7 +342,7 @@ class Generator:
                 return call("set_instructions", queue=self.queue(), text=text, **kind)
             case "answer" if question:
                 name = self.runner.name_of(question.question_id)
-                return call("answer", question_id=name, answer=self.pick([PRIVATE, self.document()]))
+                return call("answer", question_id=name, answer=self.pick([PRIVATE, "allow", self.document()]))
         return call("note", text=self.text(), task_id=self.targets(lambda task: task.state != "done")[0])
 
     def update_job(self) -> Call:

@@ -38,6 +38,8 @@ ON_A_LEASE = (
     "register_job",
     "record_steps",
     "put_step_blob",
+    "update_waits",
+    "start_step",
 )
 APPLY_RETENTION = ("reap", "remove_expired")
 METHODS = {"claim": "claim_or_wait", "claim_batch": "claim_batch_or_wait"}  # these return the retry time
@@ -90,7 +92,7 @@ class Runner:
         model.events.clear()
         if step.name in ON_A_LEASE:
             arguments = self._with_token(arguments)
-        for name in arguments.keys() & {"submits", "heartbeats"}:
+        for name in arguments.keys() & {"submits", "heartbeats", "appends"}:
             arguments[name] = [self._with_token(item) for item in arguments[name]]
         if step.name not in OPERATIONS:
             getattr(self, step.name)(**arguments)
@@ -151,6 +153,8 @@ class Runner:
         if step.name in ("ask", "park") and result:
             question = self.store.questions(result["task_id"], limit=PAGE).questions[-1]
             model.observed.question_id = self.ids[f"q{step.number}"] = question.question_id
+        elif asked := [event for event in model.observed.events if event["type"] == "asked"]:
+            model.observed.question_id = self.ids[f"q{step.number}"] = asked[0]["data"]["question_id"]
         leased = [event["task_id"] for event in model.observed.events if event["type"] == "claimed"]
         parts = [
             f"{verb} {', '.join(ids)}" for verb, ids in (("creates", created), ("leases", leased)) if ids

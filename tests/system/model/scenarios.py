@@ -12,7 +12,8 @@ from typing import Any
 from tests.system.model.compare import PRIVATE
 from tests.system.model.generator import ACCOUNTS, PATHS, QUEUES, STEP_BLOBS, Call, Generator, call
 from tests.system.model.runner import Step
-from tests.system.model.spec.entities import DAY, KINDS, SECOND, Task
+from tests.system.model.spec.entities import BUDGET, DAY, KINDS, SECOND, Task
+from tests.system.model.spec.steps import MODEL
 
 Calls = Iterator[Call]
 URGENT = 100  # the priority of scenario tasks, so that claims find them
@@ -26,7 +27,16 @@ class History(Generator):
         """Yield about `length` steps and then finish all tasks. Run each step before taking the next."""
         for name, arguments in self._calls(length):
             self.number += 1
-            yield Step(self.number, name, arguments)
+            if not self._mixes_children_and_waits(name, arguments):
+                yield Step(self.number, name, arguments)
+
+    def _mixes_children_and_waits(self, name: str, arguments: dict[str, Any]) -> bool:
+        """Return True if a task would both split and suspend, which tests/waits/test_histories.py covers."""
+        if (task := self.find(arguments.get("task_id"))) is None:
+            return False
+        if name in ("split", "fan_out"):
+            return task.suspended_in is not None
+        return bool(arguments.get("suspend") and any(each.all_children for each in self.model.lineage(task)))
 
     def _calls(self, length: int) -> Calls:
         for queue in QUEUES:
@@ -71,6 +81,8 @@ class History(Generator):
             self.many_jobs,
             self.repeated_requests,
             self.undone_edit,
+            self.conversation,
+            self.spent_budget,
         ]
         while True:
             for scenario in self.random.sample(scenarios, len(scenarios)):
@@ -234,6 +246,10 @@ class History(Generator):
             yield from self.add(queue, uses=[ACCOUNTS[0]])
         yield call("claim_batch", queue=queue, worker="bob", limit=3)
         yield call("claim", queue=queue, worker="bob")
+        yield from self.add(queue)
+        yield call("pause_starts", queue=queue, seconds=5)
+        yield call("claim", queue=queue, worker="bob")
+        yield call("pause_starts", queue=queue, seconds=0)
 
     def expired_inputs(self) -> Calls:
         first = yield from self.add(QUEUES[0])
@@ -257,9 +273,11 @@ class History(Generator):
         yield call("remove_schedule", name=name)
 
     def deep_split(self) -> Calls:
-        name = yield from self.add(self.pick(QUEUES))
+        name = yield from self.add(self.pick(QUEUES), priority=URGENT + 2)
         for _ in range(5):
-            (name,) = yield from self.split(name, {})
+            yield from self.lease(name)
+            parent, name = name, f"t{self.number + 1}"
+            yield call("split", task_id=parent, children=[{"brief": {PRIVATE: 0}}])
 
     def repeated_requests(self) -> Calls:
         queue = self.pick(QUEUES)
@@ -280,6 +298,39 @@ class History(Generator):
         if self.chance(0.5) and (yield from self.lease(name)):
             yield call("release", task_id=name, delay_seconds=3)
         yield call("undo_change", change_id=change)
+
+    def await_message(self, name: str, after: int = 0) -> Calls:
+        yield from self.lease(name)
+        yield call(
+            "update_waits", task_id=name, mailboxes=[{"name": "default", "after": after}], suspend=True
+        )
+
+    def conversation(self) -> Calls:
+        name = yield from self.add(self.pick(QUEUES))
+        yield from self.await_message(name)
+        yield call("send_message", task_id=name, value=self.document(), key="once")
+        yield from self.lease(name)
+        yield self.emit(name)
+        if self.chance(0.5):
+            yield from self.record_steps(name)
+        yield from self.await_message(name, after=1)
+        yield call("cancel", task_id=name, reason=self.text())
+        yield call("requeue_tasks", task_ids=[name])
+        yield from self.lease(self.current(name))
+        yield self.emit(self.current(name))
+        yield from self.await_message(self.current(name))
+
+    def spent_budget(self) -> Calls:
+        parent = yield from self.add(self.pick(QUEUES), budget_usd=1)
+        child, _ = yield from self.split(parent, {}, {"priority": 0})
+        yield from self.lease(child)
+        yield call("record_steps", task_id=child, steps=[self.step() | {"model": MODEL, "cost_usd": 1}])
+        yield from self.kill(child)
+        yield call("requeue", task_id=child)
+        yield from self.lease(child := self.current(child))
+        question = f"q{self.number + 1}"
+        yield call("update_waits", task_id=child, suspend=True, await_budget=True)
+        yield call("answer", question_id=question, answer="allow")
 
     def many_jobs(self) -> Calls:
         queue, names = self.pick(QUEUES), [f"job-task-{self.number}-{index}" for index in range(8)]
@@ -303,10 +354,17 @@ class History(Generator):
             yield from self.apply_retention("records")
         for name in self.random.sample([*ACCOUNTS, *PATHS], 2):
             yield from self.add(queue, uses=[name], priority=0)
+        yield from self.await_message((yield from self.add(queue)))
         yield call("export_and_import", **self.optional(0.4, interrupt_after=[0.3, 0.7, 1]))
 
     def backup(self) -> Calls:
         yield call("backup")
+
+    def _end_wait(self, task: Task) -> Calls:
+        for mailbox in task.awaited - {BUDGET}:
+            yield call("send_message", task_id=self.runner.name_of(task.task_id), value=1, mailbox=mailbox)
+        if task.budget and (question := task.budget.question) and not question.task.ended:
+            yield call("answer", question_id=self.runner.name_of(question.question_id), answer="allow")
 
     def finish(self) -> Calls:
         """Show that nothing is stuck: every task can end, and retention can then remove it."""
@@ -319,6 +377,8 @@ class History(Generator):
                 break
             for name in self.names(lambda task: task.parked):
                 yield call("resume", task_id=name, input=PRIVATE)
+            for task in [task for task in self.model.tasks.values() if task.awaited and not task.ended]:
+                yield from self._end_wait(task)
             yield call("claim_batch", queue=list(QUEUES), worker="ann", limit=100)
             if leased := self.names(lambda task: task.lease):
                 yield call("submit_batch", submits=[self.submission(name, ok=True) for name in leased])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from tessera.alerts import node_role, stored_alerts
@@ -59,6 +60,49 @@ def append_to_a_transcript(fixture: QueueFixture, size: int) -> None:
     assert fixture.store.expired("transcripts", fixture.queue, 0).number == min(size, 1)
     fixture.store.remove_expired()
     assert fixture.store.transcript(lease.task_id).entries == []
+
+
+@case("append_streams", "streams", minimum=1, maximum=limits.STREAMS_PER_REQUEST_MAX, error="appends")
+def append_to_many_streams(fixture: QueueFixture, size: int) -> None:
+    """Each reader gets its own task's chunk once, also if the request is repeated."""
+    leases, padding = fixture.leased(size), " " * 30_000
+    appends = [
+        {"task_id": lease.task_id, "fencing_token": lease.fencing_token, "key": "k"}
+        | {"parts": [{"step": "s", "name": "say", "chunks": f'["{lease.task_id}"{padding}]'}]}
+        for lease in leases
+    ]
+    assert [fixture.store.append_streams(appends).stored for _ in range(2)] == [size, 0]
+    pages = fixture.store.streams({"task_id": lease.task_id} for lease in leases).pages
+    assert [[event.data for event in page.events] for page in pages] == [[lease.task_id] for lease in leases]
+
+
+@case("start_step", maximum=limits.RESOURCES_PER_TASK_MAX, error="uses")
+def start_a_step_with_many_resources(fixture: QueueFixture, size: int) -> None:
+    """The step takes a permit for each resource."""
+    (lease,), uses = fixture.leased(1), fixture.names(size, "provider")
+    start = partial(fixture.store.start_step, lease.task_id, lease.fencing_token)
+    fixture.store.define_shared_limit(pattern := f"{fixture.queue}-provider*", at_once=1)
+    try:
+        assert start(uses=uses, permit="first").may_start
+        assert start(uses=uses[-1:], permit="second").may_start == (size == 0)
+    finally:
+        fixture.store.remove_shared_limit(pattern)
+
+
+@case("answer")
+def wake_many_tasks_with_more_budget(fixture: QueueFixture, size: int) -> None:
+    """One answer wakes all children that wait for their parent's budget."""
+    store, (parent,) = fixture.store, fixture.leased(1, budget_usd=1)
+    held = parent.task_id, parent.fencing_token
+    store.record_steps(*held, [{"key": "a", "name": "a", "cost_usd": 1}])
+    store.start_step(*held)
+    children = [{"task_id": name, "brief": {}, "group": "g"} for name in fixture.names(size, "child")]
+    store.update_waits(*held, children=children)
+    wait = partial(store.update_waits, suspend=True, await_budget=True)
+    fixture.each(lambda lease: wait(lease.task_id, lease.fencing_token), fixture.claim_all())
+    assert fixture.claim_all() == []
+    store.answer(store.questions(parent.task_id).questions[0].question_id, "allow")
+    assert len(fixture.claim_all()) == size
 
 
 @case("record_steps", "steps", minimum=1, maximum=limits.STEPS_PER_RECORD_MAX, error="steps")

@@ -6,6 +6,7 @@ winner among resource groups, the operation reads the store's choice from `model
 """
 
 from tests.system.model.spec import (
+    applications,
     bulk,
     claims,
     handover,
@@ -22,6 +23,6 @@ from tests.system.model.spec import (
 from tests.system.model.spec.state import OPERATIONS, Model
 
 __all__ = [
-    "OPERATIONS", "Model", "bulk", "claims", "handover", "jobs", "leases", "limits", "lineage", "records",
-    "retention", "schedules", "steps", "tasks",
+    "OPERATIONS", "Model", "applications", "bulk", "claims", "handover", "jobs", "leases", "limits",
+    "lineage", "records", "retention", "schedules", "steps", "tasks",
 ]  # fmt: skip

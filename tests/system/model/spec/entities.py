@@ -13,6 +13,7 @@ DAY = 86_400 * SECOND
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 STATES = ("ready", "leased", "waiting", "done", "dead", "cancelled")
 KINDS = ("build", "review")  # the kinds that the generated tasks have
+BUDGET = "a budget"  # in `Task.awaited`, beside the names of mailboxes
 EFFECT_CLASSES = ("read", "write-internal", "write-repo", "public")
 
 
@@ -74,11 +75,28 @@ class Note:
 class Question:
     question_id: str
     task: Task
-    text: str
+    text: str | None  # None if the store asks for more budget
     token: int
     park: int | None
     answer: Any = None
     answered_at: int | None = None
+
+
+@dataclass
+class Message:
+    number: int
+    mailbox: str
+    key: str | None
+    value: Any
+    sent_at: int
+
+
+@dataclass(eq=False)
+class Budget:
+    amount: float  # in US dollars, like the other two
+    allowed: float
+    spent: float = 0
+    question: Question | None = None
 
 
 @dataclass
@@ -167,6 +185,12 @@ class Task:
     steps: dict[str, dict[str, Any]] = field(default_factory=dict)  # by key, as `steps` returns them
     step_blobs: dict[str, bytes] = field(default_factory=dict)  # by hash: those that its steps use
     unused_blobs: dict[str, tuple[bytes, int]] = field(default_factory=dict)  # each with its expiry
+    stream: list[tuple[str, str | None, Any]] = field(default_factory=list)  # type, step and data
+    stream_key: str | None = None  # of the last append
+    messages: list[Message] = field(default_factory=list)
+    budget: Budget | None = None
+    suspended_in: int | None = None  # the last attempt that ended with a suspension
+    suspended_for: set[str] = field(default_factory=set)  # mailboxes, or the budget
     park_reason: str | None = None
     last_error: str | None = None
     cancel_reason: str | None = None
@@ -191,6 +215,11 @@ class Task:
     @property
     def parked(self) -> bool:
         return self.wait_reason == "input"
+
+    @property
+    def awaited(self) -> set[str]:
+        """What ends the task's delay early."""
+        return self.suspended_for if self.suspended_in == self.attempts else set()
 
     @property
     def rank(self) -> tuple[int, int, str]:
@@ -224,6 +253,14 @@ class Task:
         if self.lease:
             return self.lease.expires_at
         return self.not_before if self.state == "ready" else self.resume_at
+
+    def wake(self) -> None:
+        if self.state == "ready":
+            self.not_before, self.claimable_at, self.wanted_at = None, None, 0
+
+    def charge(self, usd: float) -> None:
+        if self.budget:
+            self.budget.spent += usd
 
     def unfinished_descendants(self) -> list[Task]:
         own = [child for child in self.all_children if child.parent is self and not child.ended]

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import ANY
 
 from tests.system.model.expect import Fields, OneOf
+from tests.system.model.spec.applications import allow_more
 from tests.system.model.spec.entities import Note, Question, Refused, Task, wire_time
 from tests.system.model.spec.state import Model, operation
 
@@ -38,8 +40,11 @@ def answer(model: Model, question_id: str, answer: Any) -> Fields:
         if question.answer != answer:
             raise Refused("invalid_state")
         return question_view(question)
+    if question.text is None and answer != "allow":
+        raise Refused("invalid_request")
     task = question.task
     question.answer, question.answered_at = answer, model.now
+    allow_more(model, question)
     if task.parked and task.parks == question.park:
         if task.resume_at and task.resume_at <= model.now:
             model.expire([task])
@@ -68,7 +73,7 @@ def question_view(question: Question) -> Fields:
     return Fields(
         task_id=question.task.task_id,
         queue=question.task.queue,
-        question=question.text,
+        question=question.text or ANY,
         park=question.park,
         answer=question.answer,
         answered_at=wire_time(question.answered_at),

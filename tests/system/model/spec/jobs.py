@@ -42,6 +42,7 @@ def update_job(model: Model, job_id: str, status: str | None = None, cost_usd: f
         job.status = status
     if cost_usd is not None:
         model.step_costs += cost_usd - job.cost_usd if job.model == MODEL else 0
+        task.charge(cost_usd - (job.cost_usd or 0))
         job.cost_usd = cost_usd
     if cancels_lease:
         model.stop_jobs(task)

@@ -126,6 +126,7 @@ def split(model: Model, task_id: str, fencing_token: int, children: list[dict[st
             "enqueued",
             child.get("task_id", generated_id),
             brief=child["brief"],
+            budget=parent.budget,
             uses=tuple(resources.get("uses", ())),
             alone=tuple(resources.get("alone", ())),
             dependencies=[created[index] for index in set(child.get("after", []))],

@@ -164,9 +164,11 @@ def _successor(model: Model, source: Task, task_id: str) -> Task:
     task = model.create(
         "requeued", task_id, requeued_from=source, **{name: getattr(source, name) for name in copied}
     )
-    task.scheduled = source.scheduled
+    task.scheduled, task.budget = source.scheduled, source.budget
+    task.messages, source.messages = source.messages, []
+    task.suspended_in = None if source.suspended_in is None else -1
     if source.state == "cancelled":
-        task.not_before = source.not_before
+        task.not_before = None if source.awaited else source.not_before
         task.cancel_at = source.cancel_at if source.cancel_at and source.cancel_at > model.now else None
     if source.unique:
         model.reach(
@@ -190,6 +192,7 @@ def _replace(model: Model, waiting: Task, successor: Task) -> None:
     ]
     if any(child in replaced for child in waiting.children):
         model.adopt(waiting, successor)
+        waiting.wait_reason = "input" if waiting.parked else "children"
         model.reach("a requeued child replaces a failed one")
     if any(dependency in replaced for dependency in waiting.dependencies):
         waiting.dependencies = [

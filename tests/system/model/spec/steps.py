@@ -45,5 +45,6 @@ def record_steps(model: Model, task_id: str, fencing_token: int, steps: list[dic
             job = Job(task, fencing_token, step["model"], status="completed", cost_usd=step["cost_usd"])
             model.jobs[next(job_ids, f"job-of-{key}")] = job
             model.step_costs += step["cost_usd"]
+            task.charge(step["cost_usd"])
     model.reach("a step is recorded twice", existing)
     return Fields(existing=existing)

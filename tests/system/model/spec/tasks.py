@@ -6,7 +6,7 @@ from copy import deepcopy
 from typing import Any
 
 from tests.system.model.expect import Fields
-from tests.system.model.spec.entities import Refused, Task, UniqueKey, after
+from tests.system.model.spec.entities import Budget, Refused, Task, UniqueKey, after
 from tests.system.model.spec.state import Model, operation
 from tests.system.model.spec.views import task_view
 
@@ -90,6 +90,8 @@ def add_task(model: Model, spec: dict[str, Any], generated_id: str) -> Task:
             if name in spec
         },
     )
+    if "budget_usd" in spec:
+        task.budget = Budget(spec["budget_usd"], spec["budget_usd"])
     if "unique_key" in spec:
         until_claimed = spec.get("unique_until") == "claimed"
         task.unique = UniqueKey(spec["unique_key"], until_claimed, spec.get("unique_seconds", 0))

@@ -24,6 +24,9 @@ def imported(model: Model) -> None:
     _end_leases(model)
     for task in tasks:
         task.claimable_at, task.unused_blobs = None, {}
+        if task.awaited:  # it runs again to check
+            model.reach("an export has a task that waits for a message or for budget", not task.ended)
+            task.not_before, task.suspended_for = None, set()
         if task.state == "ready" and task.not_before and task.not_before <= model.now:
             task.not_before = None
     # An export lists these with their tasks, and the notes on queues last.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from unittest.mock import ANY
 
 from tests.system.model.expect import Fields, NotAfter
-from tests.system.model.spec.entities import Result, Task, in_list_order, wire_time
+from tests.system.model.spec.entities import BUDGET, Result, Task, in_list_order, wire_time
 
 
 def _common(task: Task) -> Fields:
@@ -44,6 +44,8 @@ def task_view(task: Task, now: int) -> Fields:
     )
     if not task.ended:
         delayed = task.not_before and task.not_before > now
+        if delayed and task.awaited:
+            view["wait_reason"] = "budget" if BUDGET in task.awaited else "messages"
         view.update(
             pending_children=task.pending_children,
             pending_deps=task.pending_deps,
