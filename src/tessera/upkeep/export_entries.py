@@ -264,15 +264,17 @@ class _Reader:
 
     def messages(self) -> Pages:
         """Yield the messages that were sent to tasks."""
-        return task_extras.exported(self._tx, "messages", self._numbers, self._request.after or "")
+        return task_extras.exported(self._tx, "exported_messages", self._numbers, self._request.after or "")
 
     def budgets(self) -> Pages:
         """Yield the budget of each task that has one."""
-        return task_extras.exported(self._tx, "budgets", self._numbers, self._request.after or "")
+        return task_extras.exported(self._tx, "exported_budgets", self._numbers, self._request.after or "")
 
     def step_inputs(self) -> Pages:
         """Yield the recorded inputs of durable steps."""
-        return task_extras.exported(self._tx, "step_inputs", self._numbers, self._request.after or "")
+        return task_extras.exported(
+            self._tx, "exported_step_inputs", self._numbers, self._request.after or ""
+        )
 
     def records(self) -> Pages:
         """Yield every version of every record (a JSON document stored by key).

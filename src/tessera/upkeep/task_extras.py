@@ -19,25 +19,24 @@ from tessera.upkeep.export_files import Pages, cursor_number
 from tessera.upkeep.import_plan import LeftOut, Plan, instant
 
 _ROWS_PER_READ: Final = 50
+# By the statement that reads them, how rows become entries.
 _ENTRIES: Final[dict[str, Callable[..., Entry]]] = {
-    "messages": lambda value, sent_at, is_received, **fields: MessageEntry(
+    "exported_messages": lambda value, sent_at, is_received, **fields: MessageEntry(
         value=raw(value), sent_at=rfc3339(sent_at), is_received=bool(is_received), **fields
     ),
-    "budgets": lambda number, **fields: BudgetEntry(**fields),
-    "step_inputs": lambda number, **fields: StepInputEntry(**fields),
+    "exported_budgets": lambda number, **fields: BudgetEntry(**fields),
+    "exported_step_inputs": lambda number, **fields: StepInputEntry(**fields),
 }
 
 
-def exported(tx: Transaction, what: str, queues: str, after: str) -> Pages:
-    """Yield the entries of the part `what`, for the tasks in `queues` (a JSON array of numbers)."""
+def exported(tx: Transaction, statement: str, queues: str, after: str) -> Pages:
+    """Yield the entries that `statement` reads, for the tasks in `queues` (a JSON array of numbers)."""
     serial, number = map(cursor_number, after.partition("/")[::2])
-    while rows := tx.all(
-        f"exported_{what}", queues=queues, serial=serial, number=number, limit=_ROWS_PER_READ
-    ):
+    while rows := tx.all(statement, queues=queues, serial=serial, number=number, limit=_ROWS_PER_READ):
         for row in rows:
             fields: dict[str, Any] = asdict(row)
             serial, number = fields.pop("serial"), row.number
-            yield f"{serial}/{number}", [_ENTRIES[what](**fields)]
+            yield f"{serial}/{number}", [_ENTRIES[statement](**fields)]
 
 
 def take(plan: Plan, entry: Extra) -> bool:
