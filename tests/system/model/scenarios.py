@@ -198,7 +198,8 @@ class History(Generator):
         yield from self.split(parent, {}, {"after": [0]})
         change = f"c{self.number + 1}"
         yield call("cancel_tasks", task_ids=[parent], reason=self.text())
-        yield self.pick([call("undo_change", change_id=change), call("requeue_tasks", task_ids=[parent])])
+        undo = call("undo_change", change_id=change)
+        yield self.pick([call("requeue_tasks", task_ids=[parent]), undo])
 
     def requeued_twice(self) -> Calls:
         name = yield from self.add(self.pick(QUEUES))
