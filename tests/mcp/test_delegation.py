@@ -17,7 +17,7 @@ import pytest
 import tessera
 from tessera.cli.mcp import delegate
 from tessera.cli.mcp.delegate import Session
-from tessera.core.errors import ScopeDenied, Unauthorized
+from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied, Unauthorized
 from tessera.core.limits import DAY_SECONDS
 from tessera.library import Tessera
 from tessera.swarm.lifecycle.tasks import enqueue_landing
@@ -221,13 +221,38 @@ def test_the_key_is_restricted_renewed_and_revoked(swarm: Swarm, world: World) -
     assert [key.revoked_at is not None for key in issued] == [True, True]
 
 
+@pytest.mark.parametrize("queue", ["tasks", "tasks.landing"])
+def test_the_store_refuses_every_decision_to_the_key(swarm: Swarm, world: World, queue: str) -> None:
+    """Tasks ask for permissions and budgets, and landings for reviews and acceptances."""
+    swarm.delegate()
+    world.pass_seconds(15 * DAY_SECONDS)
+    restricted = swarm.session.store()
+    if queue != "tasks":
+        swarm.finish("tasks", WORK, lands=True)
+    with pytest.raises(Forbidden, match="delegate"):
+        restricted.claim(queue, "impostor")
+    lease = swarm.store.claim(queue, "worker")
+    with pytest.raises(Forbidden, match="delegate"):
+        restricted.reclaim(lease.task_id, lease.fencing_token)
+    swarm.store.park(lease.task_id, lease.fencing_token, "May the agent push?")
+    (question,) = restricted.questions(open=True).questions
+    with pytest.raises(Forbidden, match="delegate"):
+        restricted.answer(question.question_id, "allow")
+    with pytest.raises(Forbidden, match="delegate"):
+        restricted.resume(lease.task_id, "allow")
+    with pytest.raises(InvalidRequest, match="admin"):
+        swarm.store.issue_key(scopes=["admin", "delegate"])
+
+    assert swarm.store.answer(question.question_id, "allow").answered_at
+
+
 def test_a_service(root: Path) -> None:
     """An admin key is exchanged for a restricted one, and a worker on another machine counts as running."""
     with serving(root / "served.db") as service, tessera.open(root / "served.db") as store:
         for queue in ("tasks", "tasks.landing"):
             store.define_queue(queue)
         store.announce_worker("elsewhere", ["tasks"], 1)
-        for scopes in (["admin"], []):
+        for scopes in (["admin"], ["delegate"]):
             with Session(root, service.url, store.issue_key(scopes=scopes).key) as session:
                 swarm = Swarm(root, store, session)
                 assert "user_action" not in swarm.status(swarm.delegate())

@@ -6,6 +6,7 @@ An API key's permissions are called its grant. A grant lists:
 - Effect classes: the side effects that a task may have, such as `write-repo`. A missing class raises
   `ScopeDenied`.
 - Scopes: extra rights, such as `admin`. The admin scope alone gives no access to any effect class or queue.
+  The `delegate` scope instead removes rights.
 
 See docs/decisions/keys.md#permissions.
 """
@@ -20,7 +21,7 @@ from msgspec import Struct
 from tessera.access.models import ApprovalBody
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, ScopeDenied, Unauthorized
-from tessera.core.names import ADMIN_EFFECTS, ALL, EFFECT_CLASSES, EFFECT_RANK, SCOPES
+from tessera.core.names import ADMIN_EFFECTS, ALL, DELEGATE, EFFECT_CLASSES, EFFECT_RANK, SCOPES
 
 if TYPE_CHECKING:
     from tessera.queue.models import Claim
@@ -54,7 +55,7 @@ class Caller(Struct, frozen=True):
         tx.event(event, queue, key_id=self.key_id, data=json_text(data) if data else None)
 
 
-OWNER = Caller(scopes=frozenset(SCOPES))
+OWNER = Caller(scopes=frozenset(SCOPES) - {DELEGATE})
 
 
 def caller_of(key_id: str, grant: ApprovalBody) -> Caller:
@@ -155,6 +156,16 @@ def reject_workspace_queue(workspace_id: str | None) -> None:
         )
 
 
+def reject_delegate(caller: Caller, action: str) -> None:
+    """Raise `Forbidden` if the caller has the `delegate` scope, which rules out `action`.
+
+    Approvals, budgets, reviews and acceptances are all answers to questions. Claims are ruled out too,
+    because the holder of a landing's lease decides its outcome.
+    """
+    if DELEGATE in caller.scopes:
+        raise Forbidden(f"an API key with the `{DELEGATE}` scope cannot {action}: use another key")
+
+
 def require_owner(caller: Caller) -> None:
     """Raise `ScopeDenied` unless the caller is the store's owner, who opened the database directly."""
     if caller.key_id is not None:
@@ -175,6 +186,7 @@ def may_claim(caller: Caller, request: Claim) -> tuple[Sequence[str] | None, Seq
     None means any. Raises `Forbidden` or `ScopeDenied` if `request` asks for more than the caller's API key
     allows.
     """
+    reject_delegate(caller, "claim tasks")
     kinds = caller.kinds
     if request.kinds is not None:
         kinds = frozenset(request.kinds)
@@ -196,6 +208,7 @@ def may_resume(caller: Caller, parked_by: str | None) -> None:
 
     `parked_by` is the id of the key that paused the task. Admins are exempt.
     """
+    reject_delegate(caller, "answer questions")
     if caller.key_id is not None and caller.key_id == parked_by and not caller.admin:
         raise Forbidden(
             "the API key that paused a task for input may not resume it, because it would be answering "
@@ -208,6 +221,7 @@ def may_answer(caller: Caller, asked_by: str | None) -> None:
 
     Admins are exempt.
     """
+    reject_delegate(caller, "answer questions")
     if caller.key_id is not None and caller.key_id == asked_by and not caller.admin:
         raise Forbidden("this API key asked the question, so it may not answer it: use another key")
 

@@ -11,7 +11,7 @@ from tessera.access.rows import ApprovalRow, KeyRow
 from tessera.core.errors import InvalidRequest, NotFound, ScopeDenied, Unauthorized
 from tessera.core.limits import APPROVAL_SECONDS, DAY_SECONDS, SECOND_US
 from tessera.core.models import ListNames
-from tessera.core.names import ALL, EFFECT_CLASSES, RUNTIME, SCOPES
+from tessera.core.names import ALL, DELEGATE, EFFECT_CLASSES, RUNTIME, SCOPES
 from tessera.core.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.timestamps import rfc3339
@@ -26,6 +26,8 @@ def issue_key(tx: Transaction, runtime: Runtime, caller: Caller, request: IssueK
     """
     grants.require_admin(caller)
     grant = _normalize(request)
+    if {"admin", DELEGATE} <= set(grant.scopes):
+        raise InvalidRequest(f"scopes: an admin key can lift the limits of {DELEGATE}; choose one of them")
     _check_workspace(tx, grant)
     approval = _check_approval(tx, request.approval, grant) if "public" in grant.effect_classes else None
     key = KeyRow(

@@ -2052,7 +2052,8 @@ class AsyncVerbs:
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
-                    (claiming one tenant's tasks with `claim_next` or `claim_task`). Default: none.
+                    (claiming one tenant's tasks with `claim_next` or `claim_task`). "delegate" instead
+                    forbids claiming tasks and answering questions. Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
                 approval: The token that `issue_approval` returns. Required if `effect_classes` includes
@@ -2084,7 +2085,8 @@ class AsyncVerbs:
                 effect_classes: The effect classes (kinds of side effect) that the key permits. Default:
                     `["read"]`.
                 scopes: Additional permissions: "admin", "store" (records and files) or "agent:runtime"
-                    (claiming one tenant's tasks with `claim_next` or `claim_task`). Default: none.
+                    (claiming one tenant's tasks with `claim_next` or `claim_task`). "delegate" instead
+                    forbids claiming tasks and answering questions. Default: none.
                 days: The key's lifetime, from 1 to 14. Default: 14.
                 workspace_id: The tenant (workspace) of a key with the "agent:runtime" scope.
 

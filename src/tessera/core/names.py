@@ -70,7 +70,8 @@ EFFECT_CLASSES: Final = ("read", "write-internal", "write-repo", "public")
 EFFECT_RANK: Final = {name: rank for rank, name in enumerate(EFFECT_CLASSES)}
 ADMIN_EFFECTS: Final = frozenset({EFFECT_RANK["write-repo"], EFFECT_RANK["public"]})
 
-SCOPES: Final = ("admin", "store", "agent:runtime")
+SCOPES: Final = ("admin", "store", "agent:runtime", "delegate")
+DELEGATE: Final = "delegate"  # the scope that keeps a key from claiming tasks and answering questions
 LITE: Final = "lite"  # the kind of every task in a workspace
 RUNTIME: Final = "agent:runtime"  # the scope that lets a workspace's agents claim tasks
 

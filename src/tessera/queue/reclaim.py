@@ -29,6 +29,7 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     queue, lapse = tasks.queue_of(tx, task), lapses.read(task.lapse)
     grants.require_task_access(caller, queue.name, task.kind)
     grants.reject_workspace_queue(queue.workspace_id)
+    grants.reject_delegate(caller, "claim tasks")
     claim_key = f"reclaim:{task.serial}:{request.fencing_token}"  # identifies a repeat
     lease = task if task.state == LEASED else lapse
     is_latest = task.state in (READY, LEASED) and lease.fencing_token == task.fencing_token

@@ -561,7 +561,7 @@ grant = combined(
         "scopes",
         multiple=True,
         type=click.Choice(SCOPES),
-        help="Grant a permission beyond working on tasks. Repeatable.",
+        help="Grant a permission beyond working on tasks; `delegate` forbids claims and answers. Repeatable.",
     ),
     click.option(
         "--workspace",

@@ -94,7 +94,7 @@ class Session(ExitStack):
                 next=_START,
             )
         try:
-            issued = issuer.issue_key(name=KEY_NAME, queues=names, days=1)
+            issued = issuer.issue_key(name=KEY_NAME, queues=names, scopes=["delegate"], days=1)
         except ScopeDenied:  # the user has supplied a restricted key
             self._restricted = issuer
         else:
