@@ -11,6 +11,7 @@ from tests.system.forges import work
 from tests.system.forges.scenario import ROUNDS, MakeScenario
 
 
+@pytest.mark.slow
 @cases("kind", "gitea", "github")
 def test_claude_writes_and_codex_reviews(make_scenario: MakeScenario, kind: str) -> None:
     """Work that is sent back continues the author's conversation, and every round is reviewed once."""

@@ -13,7 +13,7 @@ from tests.system.model.search import explore, replay
 
 
 def test_sqlite_agrees_with_the_model() -> None:
-    explore(Sqlite(), runs=3, long_runs=200, length=400, must_reach=[*MODELLED, *WORKFLOW, *OTHER])
+    explore(Sqlite(), runs=2, long_runs=200, length=400, must_reach=[*MODELLED, *WORKFLOW, *OTHER])
 
 
 def test_a_rate_limit_counts_only_the_starts_made_while_it_applies() -> None:

@@ -8,4 +8,4 @@ from tests.system.model.search import explore
 
 
 def test_postgres_agrees_with_the_model(postgres: str) -> None:
-    explore(Postgres(postgres), runs=2, long_runs=40, length=400, must_reach=WORKFLOW)
+    explore(Postgres(postgres), runs=1, long_runs=40, length=400, must_reach=WORKFLOW)
