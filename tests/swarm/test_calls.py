@@ -1,20 +1,30 @@
 """Durable workflows call the swarm's agents, and decide what lands."""
 
 import json
+import shlex
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import tessera
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.timestamps import instant_us
+from tessera.durable import prices
 from tessera.errors import InvalidState
+from tessera.reviews.verdicts import review_in
 from tessera.swarm.config import Landing
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import unlanded
+from tessera.swarm.runners.programs import TESSERA
+from tessera.swarm.runners.task_costs import ModelJob
 from tessera.testing import World
 from tessera.user_tasks import steering
+from tessera.user_tasks.calls import CALL_KIND
+from tessera.worker.agent_runs import AgentRun
+from tests.forges.fixtures import make_team  # noqa: F401 - a fixture
 from tests.support.streams import events_of
+from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.project import AGENT
 from tests.system.agents.waiting import until
 
@@ -99,3 +109,82 @@ def test_the_budget_and_a_cancellation_reach_the_agents(project, tmp_path):
     ) == [*["cancelled"] * 3, "done"]
     assert not project.running()
     assert "first.txt" not in project.files()
+
+
+def test_a_budget_counts_the_tokens_of_a_run_that_never_ends(project):
+    """A killed worker has only an estimate, which is charged as cached input."""
+    store = project.store
+    store.enqueue(queue="fixes", kind=CALL_KIND, brief={}, task_id="a", budget_usd=1)
+    job = ModelJob(SimpleNamespace(store=store, lease=store.claim("fixes", worker="w")))
+
+    job.note(AgentRun("session", "gpt-5.5", usage={"total_tokens": 100_000}))
+
+    assert 0 < store.costs().total_usd < prices.usd("gpt-5.5", input_tokens=100_000) / 2
+
+
+def test_a_pull_request_waits_for_the_workflow_to_start_its_repair(project, make_team):  # noqa: F811
+    store, swarm = project.store, ForgeSwarm(project, make_team("github", protected=False))
+    swarm.scripts("a", "touch a")
+    store.enqueue(queue="fixes", kind=CALL_KIND, brief={}, task_id="a")
+    store.enqueue(queue="fixes.landing", kind="land", brief={"task": "a"}, task_id="land:a", depends_on=["a"])
+    swarm.team.finish_ci(swarm.reach("a", "CI")["head"]["sha"], passed=False)
+
+    swarm.run_until(lambda: store.task("land:a").state == "done")
+    swarm.poll()
+
+    assert [task.task_id for task in store.tasks("fixes").tasks] == ["a"]
+    assert len(swarm.team.pulls("open")) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_forge", [False, True], ids=["merge queue", "pull request"])
+def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_team, has_forge):  # noqa: F811
+    """A reviewer sends one change back and rejects another. On a forge, CI also fails once."""
+    store, settings = project.store, {"landing": {"strategy": "squash"}, "review": {"person": True}}
+    if has_forge:
+        team = ForgeSwarm(project, make_team("github", protected=False)).team
+        team.protect(approvals=0)
+        forge = {"kind": "github", "url": team.url, "token_env": team.settings().token_env}
+        settings["forge"] = forge | {"poll_seconds": 0.3, "pull_requests": {"merge": True}}
+        settings["landing"]["push"] = "origin"
+    project.write_config(**settings)
+    project.env["SCRIPTED_STEPS"] = "sh echo repaired >> a"
+    children = json.dumps([{"brief": {"do": "> write part 1"}}])
+    split = f"{shlex.join(TESSERA)} split $TESSERA_TASK_ID $TESSERA_FENCING_TOKEN {shlex.quote(children)}"
+    start = project.git("rev-parse", "main")
+
+    def review(verdict, *options):
+        (question,) = until(lambda: store.questions(open=True).questions, f"the review to {verdict}")
+        task_id = question.task_id.rpartition(":")[2]
+        shown = review_in(store.handover(question.task_id).checkpoint)
+        cli.run("review", verdict, task_id, "--commit", shown.commit, *options)
+        return shown
+
+    def finish_ci(*, passed, after=None):
+        def heads():
+            return {pull["head"]["sha"] for pull in team.pulls()} - {after}
+
+        (head,) = until(heads, "the push")
+        team.finish_ci(head, passed=passed)
+        return head
+
+    with project.start(*up("reviewed", split=split)) as swarm:
+        description = review("request-changes", "-m", "Add a line.").description
+        assert description.index("Add a") < description.index("Revise")
+        assert project.git("rev-parse", "main") == start
+        assert review("approve").revision, "the changes since the first review"
+        if has_forge:
+            failed = finish_ci(passed=False)
+            review("approve")
+            finish_ci(passed=True, after=failed)
+        review("reject", "-m", "Not needed.")
+        output = swarm.communicate(timeout=60)[0]
+
+    commit, refusal = json.loads(output.splitlines()[-1])
+    assert "Not needed." in refusal
+    assert project.git("log", "--format=%H %s", f"{start}..main").removesuffix(" (#1)") == f"{commit} Add a"
+    assert "Drafted.\n\nRevised." in project.git("log", "-1", "--format=%b", commit)
+    assert project.git("show", "--format=", "--name-only", commit).split() == ["a", "part"]
+    assert project.git("show", f"{commit}:a").split() == ["more", *["repaired"] * (1 + has_forge)]
+    cli.run("verify", commit, "--receipts")
+    assert len([name for name in project.branches() if name.startswith("tessera/")]) == 1, "the rejected one"

@@ -47,3 +47,14 @@ async def everything(context, log: str) -> dict:
 async def costly(context, started: str) -> None:
     work = await coder.run(script("First", "write first.txt 1"))
     await asyncio.gather(work.land(), coder.run(script("Second", f"hang {started}")))
+
+
+@app.task
+async def reviewed(context, split: str) -> list:
+    draft = await coder.run(script("Add a", f"sh test -e part || {split}", "report done Drafted."))
+    final = await draft.follow_up(script("Revise", "sh echo more >> a", "report done Revised."))
+    landed = await final.land()
+    try:
+        await (await coder.run(script("Add b", "write b 1"))).land()
+    except tessera.TaskFailed as error:
+        return [landed, error.error]

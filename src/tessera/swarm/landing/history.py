@@ -160,4 +160,4 @@ def message_of(candidate: Candidate) -> str:
     agent's final reply.
     """
     answer = str(candidate.output.get("answer") or "")
-    return candidate.work.message or compose(candidate.title, answer, "", [("Task", candidate.task.task_id)])
+    return candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.task.task_id)])

@@ -17,7 +17,7 @@ from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.lifecycle import checkpoint, delivery, tasks
+from tessera.swarm.lifecycle import checkpoint, delivery, resolution, tasks
 from tessera.swarm.lifecycle.outcomes import (
     Accepted,
     Landed,
@@ -193,8 +193,7 @@ class Pipeline:
             case Refused():
                 self._say(f"will not land: {candidate.title}: {outcome.why}")
             case Landed() if not candidate.is_unchanged:
-                lineage = tasks.lineage_of(candidate.context.store, candidate.task)
-                task_ids = {*tasks.attempts_of(candidate.task), *(task.task_id for task in lineage)}
+                task_ids = resolution.landed_with(candidate.context.store, candidate.task)
                 self._clean_up(candidate, outcome.pushed_to, task_ids)
                 if candidate.work.includes and not outcome.left_out:
                     from tessera.swarm.landing import included

@@ -16,6 +16,7 @@ from tessera.queue.models import Lease, Outcome, TaskView
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import stored_output
 from tessera.user_tasks import stored
+from tessera.user_tasks.calls import CALL_KIND
 from tessera.user_tasks.chains import Status
 
 UNLANDED: Final = "unlanded"  # in a join's output: the ids of the dependencies whose work had not landed
@@ -112,6 +113,13 @@ def subtasks(store: Tessera, task: TaskView) -> Iterator[Dependency]:
             yield subtask
             if subtask.state is State.DONE and subtask.task:
                 yield from subtasks(store, subtask.task)
+
+
+def landed_with(store: Tessera, task: TaskView) -> set[str]:
+    """Return the ids of the tasks whose work lands with `task`: its lineage, and the subtasks of a call."""
+    lineage = (each.task_id for each in landing_tasks.lineage_of(store, task))
+    parts = (each.task_id for each in subtasks(store, task)) if task.kind == CALL_KIND else ()
+    return {*landing_tasks.attempts_of(task), *lineage, *parts}
 
 
 def of_lease(store: Tessera, lease: Lease) -> list[Dependency]:

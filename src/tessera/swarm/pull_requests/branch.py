@@ -21,7 +21,7 @@ from tessera.swarm.landing import blame
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
 from tessera.swarm.landing.pipeline import Candidate
-from tessera.swarm.lifecycle import sharing, tasks
+from tessera.swarm.lifecycle import resolution, sharing
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.runners.commit_message import with_trailers
@@ -209,8 +209,8 @@ class Branches:
         self._remote.delete_branch(branch, head)
         self._remote.delete_work(sources)
         local = self._repository.branches
-        for task in tasks.lineage_of(candidate.context.store, candidate.task):
-            for name, commit in local.of_task(name_of(task.task_id)).items():
+        for task_id in resolution.landed_with(candidate.context.store, candidate.task):
+            for name, commit in local.of_task(name_of(task_id)).items():
                 if any(self._git.is_ancestor(commit, source) for source in sources):
                     local.delete(name, if_part_of=commit)
 

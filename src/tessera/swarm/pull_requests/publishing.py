@@ -131,7 +131,7 @@ def _message_of_fix(visit: Visit) -> str:
     # Commit conventions, which CI may enforce, often apply to the start of the subject.
     prefix = _SUBJECT_PREFIX.match(message)
     subject = prefix[0] + purpose if prefix else purpose[0].upper() + purpose[1:]
-    return compose(subject, str(visit.candidate.output.get("answer") or ""), "", trailers_of(message))
+    return compose(subject, [str(visit.candidate.output.get("answer") or "")], trailers_of(message))
 
 
 def report_round(visit: Visit, seen: Activity) -> None:

@@ -34,6 +34,7 @@ from tessera.user_tasks.rounds import Round
 from tessera.user_tasks.stored import Record
 
 READS_MAX: Final = 20  # of closed pull requests, per poll
+_RUNNING: Final = (*UNFINISHED, Status.RETURNED)  # a workflow starts the next round itself
 
 
 @dataclass
@@ -98,12 +99,12 @@ class StoppedTasks:
             known = self._entries
             entries: dict[tuple[str, Status], list[_Entry]] = {}
             for task in (task for queue in self._queues for task in task_status.of_queue(self._store, queue)):
-                key = task.last.task_id, Status.TO_DO if task.status in UNFINISHED else task.status
+                key = task.last.task_id, Status.TO_DO if task.status in _RUNNING else task.status
                 entries[key] = known[key] if key in known else list(self._entries_of(task))
             self._entries, self._totals = entries, totals
 
     def _entries_of(self, task: UserTask) -> Iterator[_Entry]:
-        is_running = task.status in UNFINISHED
+        is_running = task.status in _RUNNING
         is_first = task.last.task_id == task.task_ids[0] == tasks.original_id(task.last.task_id)
         if is_first or task.status in (Status.LANDED, Status.UNCHANGED):
             return

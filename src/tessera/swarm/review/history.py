@@ -22,6 +22,7 @@ from tessera.swarm.landing.pipeline import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.runners import task_prompt
+from tessera.user_tasks.calls import call_in
 
 # The limit for a review's diffs, description and earlier comments together. With the reviewer agent's
 # verdict, it keeps a review below 58 KiB.
@@ -95,7 +96,7 @@ def baseline(repository: Repository, worktree: Worktree, candidate: Candidate, o
 def completed(review: Review, candidate: Candidate, whole: diffs.Diff, changes: diffs.Diff | None) -> Review:
     """Return `review` with the task's description, the earlier comments and both diffs, cut to fit."""
     brief = split_brief(candidate.task.brief)[0]
-    description = _cut(task_prompt.text_of(brief) if brief else "", DESCRIPTION_BYTES_MAX)
+    description = _cut(task_prompt.whole_request(brief) if brief else "", DESCRIPTION_BYTES_MAX)
     comments = _comments(candidate)
     room = CONTENT_CHARS_MAX - len(msgspec.json.encode([description, comments]))
     packed, revision = diffs.pack(whole, room), review.revision
@@ -111,7 +112,8 @@ def _last_decided(candidate: Candidate) -> tuple[Review, str] | None:
     """Return the newest review of an earlier round that a person has answered, and that person's name."""
     store = candidate.context.store
     lineage = tasks.lineage_of(store, candidate.task) if candidate.causes else []
-    chain = tasks.chain_of(store, lineage[0].task_id) if lineage else None
+    rounds = [task for task in lineage if call_in(task.brief) == call_in(candidate.task.brief)]
+    chain = tasks.chain_of(store, rounds[0].task_id) if rounds else None
     for landing in reversed(chain.landings if chain else []):
         review = review_in(store.handover(landing.task_id).checkpoint)
         is_earlier = landing.brief["task"] != candidate.task.task_id

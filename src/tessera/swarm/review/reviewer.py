@@ -144,7 +144,7 @@ class Reviewer:
             preview.review,
             preview.diff,
             preamble=self._block.prompt,
-            task=task_prompt.text_of(brief),
+            task=task_prompt.whole_request(brief),
             conventions=isolation.conventions(git, onto),
             earlier=list(dict.fromkeys(each.why for each in reviewed)),
         )

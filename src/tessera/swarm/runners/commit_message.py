@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from tessera.core.safe_text import visible
@@ -19,16 +19,14 @@ _SUBJECT: Final = re.compile(r"^[ *`]*Subject:[ *]*(\S.{0,200}?)[ *`]*$\n?", re.
 _TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
 
 
-def compose(title: str, answer: str, earlier_summary: str, trailers: Iterable[tuple[str, str | None]]) -> str:
-    """Build a commit message from the task's `title`, the agent's final `answer` and `trailers`.
+def compose(title: str, answers: Sequence[str], trailers: Iterable[tuple[str, str | None]]) -> str:
+    """Build a commit message from the task's `title`, the agent's `answers` and `trailers`.
 
-    If the agent revised its work after a review, `earlier_summary` is its summary from before the review, and
-    is included too. A trailer without a value is omitted.
+    There are several answers, oldest first, if the agent has revised its work. A trailer without a value is
+    omitted.
     """
-    subjects = _SUBJECT.findall(answer) or _SUBJECT.findall(earlier_summary)
-    summaries = dict.fromkeys(
-        _SUBJECT.sub("", summary_of(text)).strip() for text in (earlier_summary, answer)
-    )
+    subjects = [subject for text in answers for subject in _SUBJECT.findall(text)]
+    summaries = dict.fromkeys(_SUBJECT.sub("", summary_of(text)).strip() for text in answers)
     paragraphs = [subjects[-1] if subjects else title, *filter(None, summaries)]
     # Tessera's trailers get their own paragraph, even if the summary ends in lines such as "Tests: 3 passed".
     return "\n\n".join([*paragraphs, "\n".join(_lines(trailers))]).rstrip() + "\n"
@@ -46,7 +44,7 @@ def with_trailers(message: str, trailers: Iterable[tuple[str, str | None]]) -> s
     """Append `trailers` to a commit message, skipping any that it already has."""
     message = message.rstrip()
     block = _TRAILER_BLOCK.search(message)
-    new = [line for line in _lines(trailers) if not block or line not in block[0].splitlines()]
+    new = [line for line in dict.fromkeys(_lines(trailers)) if not block or line not in block[0].splitlines()]
     return "\n".join([message if block else f"{message}\n", *new]).rstrip() + "\n"
 
 

@@ -75,10 +75,10 @@ def finish(
         ("Model", saved.model),
     ]
     call = call_in(lease.brief)
-    summaries = [answer, returned.summary if returned else call.summary]
+    summaries = [call.summary, returned.summary if returned else "", answer]
     if lease.kind == CALL_KIND:
         summaries = [JSON_BLOCK.sub("", text) for text in summaries]
-    message = commit_message.compose(title, summaries[0], summaries[1], trailers)
+    message = commit_message.compose(title, summaries, trailers)
     saved.answer = saved.report = None
     room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
     place, saved.answer = saved.worktree, fitted(answer, room)  # the message gets the other half

@@ -142,6 +142,11 @@ def unfinished_work(place: TaskBranch) -> str:
     return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
 
 
+def whole_request(brief: dict[str, Any]) -> str:
+    """Format a task's input for a reviewer. A workflow's follow-up comes after the prompts that led to it."""
+    return "\n\n".join([*call_in(brief).prompts, text_of(brief)])
+
+
 def text_of(brief: dict[str, Any]) -> str:
     """Format `brief`, the task's input, as text, omitting metadata about its source plan or issue."""
     is_report = brief.get(REPORT) is True
