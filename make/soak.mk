@@ -16,8 +16,9 @@ SOAK.races := tests/system/race/% tests/system/cases/%
 SOAK.replay := tests/system/durable/differential/%
 SOAK.sizes := tests/system/sizes/% tests/system/durable/test_%
 SOAK.swarm := tests/swarm/%
+SOAK.workflows := tests/system/agents/test_workflows.py
 SOAK.year := tests/upkeep/test_year.py
-SOAK_PARTS := agents api crash forges histories kills landing machines model powercut production races replay sizes swarm year
+SOAK_PARTS := agents api crash forges histories kills landing machines model powercut production races replay sizes swarm workflows year
 # The files that have a long form: by their own code, through Hypothesis, or through their directory's helpers.
 HAS_LONG_FORM = $(sort $(shell grep -rlE --include 'test_*.py' 'TESSERA_LONG|long_runs|@given' tests) \
 	$(foreach suite,cases durable model race sizes,$(wildcard tests/system/$(suite)/test_*.py)))
@@ -36,8 +37,11 @@ soak: test-tools  ## the long tests outside the parts that `make soak-PART` runs
 $(addprefix soak-,api crash forges histories kills landing machines powercut replay): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist load
 
-$(addprefix soak-,agents model production races sizes): soak-%: test-tools
+$(addprefix soak-,model production races sizes workflows): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist loadfile
+
+soak-agents: test-tools
+	$(LONG_PYTEST) $(filter-out $(SOAK.workflows),$(call files_of,agents)) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-swarm: test-tools
 	$(LONG_PYTEST) $(filter-out $(call files_of,histories kills landing machines),$(call files_of,swarm)) --numprocesses $(PROCESSES) --dist loadfile
