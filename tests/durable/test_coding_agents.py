@@ -12,6 +12,7 @@ from examples.coding_agents.migrate import migrate
 from examples.coding_agents.nightly import update_dependencies
 from tessera.durable import Work
 from tessera.testing import run_task
+from tessera.testing.fake_agents import FakeAgents
 from tessera.worker import Failed
 
 coder = tessera.CodingAgent()
@@ -83,6 +84,53 @@ def test_work_passes_between_tasks_and_lands_once():
     result = run_task(flow, fake_agent=Verdict(True))
 
     assert (len(set(result.result)), result.landed) == (1, ["Write a"])
+
+
+def test_a_retry_asks_the_agent_again_for_a_valid_output(pipeline):
+    async def flow(context):
+        return (await tessera.CodingAgent("default").run("Count", output=int)).output
+
+    def run_all():
+        worker = pipeline.app.worker()
+        agents.serve(worker)
+        while worker.run_once():
+            pass
+
+    agents = FakeAgents(Mock(side_effect=["many"] * 4 + [7]), True, pytest.fail)
+    pipeline.enqueue(flow)
+    run_all()
+    assert "the output of 'Count' is still not valid" in pipeline.task.last_error
+    pipeline.store.requeue(pipeline.handle.task_id)
+    run_all()
+
+    assert pipeline.result == 7
+
+
+def test_a_missing_queue_is_explained(pipeline):
+    async def flow(context):
+        await tessera.CodingAgent("reveiws").run("Review")
+
+    assert "no queue reveiws: `CodingAgent` needs the `queue` of an" in pipeline.start(flow).last_error
+
+
+def test_a_forgotten_await_is_no_success():
+    async def checks(context):
+        work = await coder.run("Write")
+        return await work.land() if work.check() else None
+
+    async def lands(context):
+        (await coder.run("Write")).land()
+
+    async def only_lands(context):
+        coder.run("Write")
+
+    async def awaits_later(context):
+        return [(await call).output for call in [coder.run("One"), coder.run("Two")]]
+
+    for flow in (checks, lands, only_lands):
+        with pytest.raises(Failed, match="was called without `await`"):
+            run(flow, fake_agent="Done.")
+    assert run(awaits_later, fake_agent=str.upper).result == ["ONE", "TWO"]
 
 
 def test_mistakes_are_explained():

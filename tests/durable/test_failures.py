@@ -282,6 +282,18 @@ def test_a_cancelled_task_without_cleanup_leaves_no_other_task(pipeline):
     assert len(pipeline.store.tasks().tasks) == 1
 
 
+def test_cancelling_a_failing_task_does_not_repeat_its_failure(pipeline):
+    def flow(context):
+        context.step("a", pipeline.effect, "a")
+        raise ValueError("not good enough")
+
+    pipeline.start(flow)
+    pipeline.handle.cancel()
+    pipeline.run()
+
+    assert {task.state for task in pipeline.store.tasks().tasks} <= {"cancelled", "done"}
+
+
 def test_the_loser_of_a_race_cleans_up_after_the_function_has_returned(pipeline):
     async def loser(context):
         try:

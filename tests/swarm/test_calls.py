@@ -19,14 +19,16 @@ from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.runners.programs import TESSERA
 from tessera.swarm.runners.task_costs import ModelJob
 from tessera.testing import World
-from tessera.user_tasks import steering
+from tessera.user_tasks import cards, steering
 from tessera.user_tasks.calls import CALL_KIND
+from tessera.user_tasks.stages import Stage
 from tessera.worker.agent_runs import AgentRun
 from tests.forges.fixtures import make_team  # noqa: F401 - a fixture
 from tests.support.streams import events_of
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.project import AGENT
 from tests.system.agents.waiting import until
+from tests.user_tasks.test_board import read
 
 WORKFLOWS = Path(__file__).with_name("workflows.py")
 
@@ -47,19 +49,22 @@ def test_a_workflow_decides_what_lands(project, tmp_path, monkeypatch):
     (passed, why, passed_later), review, review_commit, files, cost_usd, commit = result["revised"]
     assert (passed, "bad exists" in why, passed_later) == (False, True, True)
     assert (review, review_commit, files) == ([1, 2], None, ["draft.txt"])
-    first, second = log.read_text().splitlines()
+    first, second, third = log.read_text().splitlines()
     assert first == second, "the follow-up continues the conversation"
+    assert third != first, "which cannot branch"
     assert cost_usd == 0.25, "and is charged only for its own turn"
     assert project.git("show", f"{commit}:draft.txt") == "2"
     assert project.git("show", f"{result['repaired']}:fixed.txt") == "1"
     assert result["given_up"] == "Too hard."
     assert {"bad", "half.txt", "unlanded.txt", "scratch"}.isdisjoint(project.files())
-    assert "2 landed, 3 returned to a workflow, 1 failed" in output
+    assert "2 landed, 4 returned to a workflow, 1 failed" in output
+
+    assert read(store, cards.board, cards.AskBoard(10)).counts[Stage.RETURNED] == 4
 
     (workflow,) = store.tasks("workflows").tasks
     others = [task for task in store.tasks().tasks if task.task_id != workflow.task_id]
     assert {task.parent_id for task in others} == {workflow.task_id}
-    assert store.workflow_cost(workflow.task_id).usd == store.costs().total_usd == 7 * 0.25
+    assert store.workflow_cost(workflow.task_id).usd == store.costs().total_usd == 8 * 0.25
     assert ("Draft", "Drafted.") in [
         (event.name, event.data.strip()) for event in events_of(store, workflow.task_id)
     ]

@@ -22,6 +22,7 @@ async def everything(context, log: str) -> dict:
         look = script("Look", "sh cat draft.txt && touch scratch", "report done ```json [1, 2] ```")
         review = await coder.run(look, after=draft, read_only=True, output=list[int])
         final = await draft.follow_up(script("Revise", f"log {log}", "sh rm bad", "write draft.txt 2"))
+        await draft.follow_up(script("Reconsider", f"log {log}"))
         checks = [failed.passed, failed.output, bool(await final.check())]
         return [checks, review.output, review.commit, final.files, final.cost_usd, await final.land()]
 

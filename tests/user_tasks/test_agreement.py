@@ -94,8 +94,9 @@ def figures(store: Tessera) -> str:
 
 
 def test_every_state_is_covered() -> None:
-    assert {row[1] for row in STATES} == set(Stage)
-    assert {row[2] for row in STATES} == set(Status) - {Status.REPLACED}  # the summary omits it
+    """The summary omits replaced tasks. Only a workflow's calls are returned: see `swarm/test_calls.py`."""
+    assert {row[1] for row in STATES} == set(Stage) - {Stage.RETURNED}
+    assert {row[2] for row in STATES} == set(Status) - {Status.REPLACED, Status.RETURNED}
 
 
 @pytest.mark.parametrize(("events", "stage", "status", "state", "code"), STATES)

@@ -242,7 +242,7 @@ class TaskFailed(Exception):
     Attributes:
         task_id: The task's id. If the task was requeued, the id of the latest task that replaced it.
         state: "dead" or "cancelled", or "done" if the output is corrupt or was removed by retention.
-            "refused" if a coding agent's work may not land.
+            "refused" if a coding agent's work may not land, or its output is not valid.
         error: The last error, the reason for the cancellation, or what happened to the output.
     """
 

@@ -6,9 +6,10 @@ Why: docs/decisions/swarm.md#a-workflow-owns-the-tasks-of-its-calls
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Generic, TypeVar, overload
+from functools import wraps
+from typing import Any, Final, Generic, TypeVar, cast, overload
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -18,14 +19,16 @@ from tessera.core.errors import TaskFailed
 from tessera.core.names import SWARM_QUEUE
 from tessera.core.safe_text import shortened
 from tessera.durable import values
+from tessera.durable.await_guard import GuardedCall
 from tessera.durable.context import TaskContext, current_context
 from tessera.durable.interception import interceptor
 from tessera.user_tasks import stored
-from tessera.user_tasks.calls import CALL, CALL_KIND, CHECK_KIND, JSON_BLOCK, Call, call_in
+from tessera.user_tasks.calls import CALL, CALL_KIND, CHECK_KIND, CORRECTION, JSON_BLOCK, Call, call_in
 from tessera.user_tasks.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
 from tessera.worker.outcomes import Failed
 
 T = TypeVar("T")
+Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 Output = TypeVar("Output", covariant=True)
 CORRECTIONS_MAX: Final = 2  # of an invalid output
 TITLE_CHARS: Final = 72  # it becomes the subject of a commit
@@ -37,6 +40,17 @@ _TYPED: Final = (
     "End the message of your report with the result, in a ```json block that matches this JSON Schema. If you"
     " have no `report` tool, put that block in your final message.\n"
 )
+
+
+def _must_be_awaited(method: Method) -> Method:
+    """Fail the task if a call lacks its `await`. A check would otherwise pass, or nothing would land."""
+
+    @wraps(method)
+    def guarded(*args: Any, **kwargs: Any) -> GuardedCall:
+        execution, problem = _context()._execution, f"`{method.__name__}` was called without `await`"
+        return GuardedCall(method(*args, **kwargs), execution, problem, is_required=True)
+
+    return cast(Method, guarded)
 
 
 class CodingAgent:
@@ -78,6 +92,7 @@ class CodingAgent:
         after: Work[Any] | None = None,
         title: str | None = None,
     ) -> Work[T]: ...
+    @_must_be_awaited
     async def run(
         self,
         prompt: str,
@@ -152,10 +167,11 @@ class Work(Generic[Output]):
     async def follow_up(self, prompt: str) -> Work[str]: ...
     @overload
     async def follow_up(self, prompt: str, *, output: type[T]) -> Work[T]: ...
+    @_must_be_awaited
     async def follow_up(self, prompt: str, *, output: Any = str) -> Work[Any]:
         """Give the same conversation another prompt, with the files as this work left them.
 
-        If the conversation is not available, a new one gets the earlier prompts too.
+        If the conversation is not available or has moved on, a new one gets the earlier prompts too.
 
         Args:
             prompt: What the agent should do next.
@@ -169,6 +185,7 @@ class Work(Generic[Output]):
         """
         return await _run(self.origin["queue"], self.origin["title"], prompt, output, self._next_call())
 
+    @_must_be_awaited
     async def check(self) -> Check:
         """Run the `check` command of `swarm.toml` on this work, in the sandbox. Nothing lands.
 
@@ -181,6 +198,7 @@ class Work(Generic[Output]):
         brief = {"work": self._next_call().after}
         return Check(**await self._in_landing_queue(CHECK_KIND, "Check", brief))
 
+    @_must_be_awaited
     async def land(self) -> str | None:
         """Land this work through the gates, the review and the merge queue or a pull request.
 
@@ -196,7 +214,7 @@ class Work(Generic[Output]):
         """
         if call_in(self.origin["brief"]).is_read_only:
             raise Failed(f"{self.origin['title']!r} was read-only, so it has nothing to land", retry=False)
-        async with _LANDING.setdefault((id(current_context()), self.task_id), asyncio.Lock()):
+        async with _LANDING.setdefault((id(_context()), self.task_id), asyncio.Lock()):
             return await self._land()
 
     async def _land(self) -> str | None:
@@ -241,8 +259,9 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
         request = "" if hint is str else _TYPED + json_text(values.schema_of(hint))
     except values.InvalidValue as error:
         raise Failed(f"an agent cannot return this `output` type: {error}", retry=False) from error
-    cost_usd = 0.0
-    for _ in range(1 + CORRECTIONS_MAX):
+    cost_usd, tries = 0.0, 0
+    while True:
+        tries += 1
         text = "\n\n".join(filter(None, (prompt, _READ_ONLY if call.is_read_only else "", request)))
         brief = msgspec.json.decode(msgspec.json.encode({"prompt": text, CALL: call}))
         result = await _child(CALL_KIND, queue, title, brief)
@@ -254,9 +273,35 @@ async def _run(queue: str, title: str, prompt: str, hint: Any, call: Call) -> Wo
         try:
             return work if hint is str else replace(work, output=values.from_json(_json_in(answer), hint))
         except (values.InvalidValue, msgspec.DecodeError) as error:
-            prompt, call = f"Your result is not valid: {error}. Report it again.", work._next_call()
-            problem = f"its output is still not valid after {CORRECTIONS_MAX} corrections: {error}"
-    raise TaskFailed(work.task_id, "done", problem)
+            prompt, call = f"{CORRECTION}: {error}. Report it again.", work._next_call()
+            problem = (
+                f"the output of {title!r} is still not valid after {CORRECTIONS_MAX} corrections: {error}"
+            )
+        if tries % (1 + CORRECTIONS_MAX) == 0:
+            await _fail_until_retried(TaskFailed(work.task_id, "refused", problem))
+
+
+async def _fail_until_retried(error: TaskFailed) -> None:
+    """Raise `error` from a step that succeeds after a requeue, so `tessera retry` asks the agent again."""
+    context = _context()
+
+    def give_up(_: str, failed_task: str) -> None:
+        if context.task_id == failed_task:
+            raise error
+
+    await context.step(
+        "invalid output", give_up, error.task_id, await context.step("task id", _task_id, error.task_id)
+    )
+
+
+def _task_id(_: str) -> str:
+    return _context().task_id
+
+
+def _context() -> TaskContext:
+    if not isinstance(context := current_context(), TaskContext):
+        raise Failed("coding agents can be used only inside a task that is an `async def`", retry=False)
+    return context
 
 
 def _json_in(answer: str) -> Any:
@@ -266,13 +311,11 @@ def _json_in(answer: str) -> Any:
 
 async def _child(kind: str, queue: str, title: str, brief: Any, **fields: str) -> Any:
     """Run a child task on a swarm's worker, and return its output."""
-    if not isinstance(context := current_context(), TaskContext):
-        raise Failed("coding agents can be used only inside a task that is an `async def`", retry=False)
     spec = {"kind": kind, "title": shortened(title, 2 * TITLE_CHARS), "brief": brief, "uses": [], **fields}
     task: Any = _SwarmTask(
         kind, spec if interceptor.get() else spec | {"queue": queue}
     )  # a test has no swarm
-    return await context.call(task)
+    return await _context().call(task)
 
 
 @dataclass(frozen=True)

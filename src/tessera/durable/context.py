@@ -18,7 +18,7 @@ from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
 from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
 from tessera.core.plain_json import plain_json
 from tessera.durable import usage, values
-from tessera.durable.await_guard import GuardedApproval
+from tessera.durable.await_guard import GuardedCall
 from tessera.durable.dispatch import Dispatcher
 from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
 from tessera.durable.history import entries as events
@@ -518,7 +518,10 @@ class TaskContext(BaseContext):
         Raises:
             ApprovalTimeout: No answer arrived in time.
         """
-        return GuardedApproval(self._ask(self._question(question, answer_type, timeout)), self._execution)
+        problem = "an approval was used without `await`; write `await context.approval(...)`"
+        return GuardedCall(
+            self._ask(self._question(question, answer_type, timeout)), self._execution, problem
+        )
 
     @overload
     def receive(

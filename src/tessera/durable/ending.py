@@ -52,6 +52,13 @@ def note_error(execution: Execution, error: BaseException) -> None:
 async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     """Save what a run has left, and return `(result, exception)`. The result may be a `Suspend`."""
     execution = calls.execution
+    if execution.unawaited and not (
+        execution.interruption or calls.waits.suspended or execution.history.cancellation
+    ):
+        if execution.error is None:
+            execution.error = execution.unawaited
+        else:
+            execution.error.add_note(str(execution.unawaited))
     if calls.is_plain:
         return execution.result, execution.error
     if execution.policy.is_dry_run:
@@ -83,7 +90,7 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     if interruption or (execution.postponed and (error is None or not execution.will_retry(error))):
         _let_failures_stand(execution)
         return AGAIN, None
-    if error is not None:
+    if error is not None and not _precedes_cancellation(execution):
         return await _fail(calls, error)
     if execution.history.cancellation:
         return CLEANED_UP, None
@@ -91,6 +98,16 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
         await _continue(calls, execution.result)
         return AGAIN, None
     return execution.result, None
+
+
+def _precedes_cancellation(execution: Execution) -> bool:
+    """Return True if a clean-up task has only replayed the error that the cancelled task had failed with."""
+    error = execution.error
+    if execution.history.cancellation is None or error is None or _entries_behind(execution, error):
+        return False
+    while error is not None and not isinstance(error, asyncio.CancelledError):
+        error = error.__context__
+    return error is None
 
 
 def _reopen_collected(execution: Execution, error: BaseException) -> None:

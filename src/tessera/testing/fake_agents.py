@@ -10,7 +10,7 @@ from tessera import models
 from tessera.core.canonical_json import json_text
 from tessera.core.plain_json import plain_json
 from tessera.testing.functions import fake_call
-from tessera.user_tasks.calls import CALL_KIND, CHECK_KIND, call_in
+from tessera.user_tasks.calls import CALL_KIND, CHECK_KIND, CORRECTION, call_in
 from tessera.user_tasks.names import LANDING_KIND
 from tessera.worker import Context, Failed, Worker
 
@@ -45,11 +45,14 @@ class FakeAgents:
         if self._agent is None:
             self._fail(AssertionError("the task runs a coding agent, so pass `fake_agent` to run_task"))
         self.prompts.append(self._prompt_of.setdefault(commit, prompt))
+        asked = [each for each in (*call_in(lease.brief).prompts, prompt) if not each.startswith(CORRECTION)]
         try:
-            output = fake_call(self._agent, (prompt,), {})()
+            output = fake_call(self._agent, (asked[-1],), {})()
         except Exception as error:
             raise Failed(f"the agent gave up: {error}", retry=False) from error
-        is_text = isinstance(output, str) and "```json block" not in prompt
+        is_text = isinstance(output, str) and (
+            "```json block" not in prompt or output.startswith(tuple("[{`"))
+        )
         answer = output if is_text else f"```json\n{json_text(plain_json(output))}\n```"
         work = {"branch": None} if call_in(lease.brief).is_read_only else {"branch": commit, "commit": commit}
         return {"answer": answer, "task": lease.task_id, "cost_usd": 0, **work}

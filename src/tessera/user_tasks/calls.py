@@ -20,6 +20,7 @@ from tessera.core.names import CALL_KIND as CALL_KIND
 CHECK_KIND: Final = "tessera.check"  # in a landing queue: runs the check on the commit in its brief
 CALL: Final = "tessera_call"  # the key of `Call` in a brief
 UNLANDED_DAYS: Final = 7  # after a workflow has ended, until the branches of its calls are deleted
+CORRECTION: Final = "Your result is not valid"  # starts the prompt that asks for a typed output again
 JSON_BLOCK: Final = re.compile(r"```json(.*?)```[ \t\r]*$", re.DOTALL | re.MULTILINE)  # a typed output
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 import importlib
 import os
 import sys
@@ -31,6 +32,8 @@ def load(address: str) -> tuple[App, Task[..., Any] | None]:
         return app.app, app
     if not isinstance(app, App):
         apps = [other for other, value in vars(module).items() if isinstance(value, App)]
+        tasks = [other for other, value in vars(module).items() if isinstance(value, Task)]
+        apps[:0] = difflib.get_close_matches(name, tasks, 1) if app is None else []
         problem = f"{source} has no {name!r}" if app is None else f"{name} in {source} is not a tessera.App"
         advice = (
             f"Did you mean {source}:{apps[0]}?" if apps else "Add `app = tessera.App()` at its top level."

@@ -32,6 +32,13 @@ class Stream:
     """
 
     def __init__(self, poller: Poller, task_id: str, after: str | None) -> None:
+        """Use `Handle.stream` to create a stream.
+
+        Args:
+            poller: Reads the store for all streams of an app.
+            task_id: The task's id.
+            after: The id of the last event that was received, or None to start at the beginning.
+        """
         self._poller, self._task_id, self._after = poller, task_id, after
 
     def __iter__(self) -> Iterator[models.StreamEvent]:

@@ -12,6 +12,7 @@ import msgspec
 from tessera import models
 from tessera.core import errors, limits
 from tessera.core.limits import SECOND_US
+from tessera.core.names import CALL_KIND
 from tessera.core.timestamps import instant_us
 from tessera.durable import values
 from tessera.durable.execution import Execution
@@ -134,6 +135,12 @@ class PendingWaits:
         try:
             return await held.request(partial(held.link.store.update_waits, held.lease.task_id, **fields))
         except (errors.InvalidRequest, errors.NotFound) as error:
+            kinds = {child.get("kind") for child in fields.get("children", ())}
+            if isinstance(error, errors.NotFound) and CALL_KIND in kinds:
+                advice = (
+                    "`CodingAgent` needs the `queue` of an [[agents]] block in swarm.toml, and `tessera up`"
+                )
+                raise Failed(f"{error.detail.partition(':')[0]}: {advice}", retry=False) from error
             raise Failed(
                 f"the task's children, questions or mailboxes were rejected: {error.detail}. "
                 "Correct that, then run `tessera retry`",

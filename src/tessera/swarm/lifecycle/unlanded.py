@@ -5,6 +5,7 @@ Each call has a file in the state directory, so its branches are found even if r
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from tessera.core.atomic_write import atomic_write
@@ -28,6 +29,15 @@ def record(repository: Repository, task_id: str) -> None:
         file.write(task_id.encode())
 
 
+def may_continue(repository: Repository, call_id: str, task_id: str) -> bool:
+    """Return True for the first task that asks to continue a call's conversation. It cannot branch."""
+    path = repository.clone.state / _CALLS / f"{name_of(call_id)}.next"
+    path.parent.mkdir(exist_ok=True)
+    with suppress(FileExistsError):
+        path.symlink_to(task_id)
+    return str(path.readlink()) == task_id
+
+
 def is_abandoned(store: Tessera, task_id: str) -> bool:
     """Return True if a call's outermost workflow has ended long enough ago, or retention has removed it."""
     try:
@@ -49,4 +59,5 @@ def delete_abandoned(store: Tessera, repository: Repository) -> None:
                 name for name, tip in tips.items() if not repository.branches.delete(name, if_part_of=tip)
             ]
             if not kept:
+                path.with_suffix(".next").unlink(missing_ok=True)
                 path.unlink(missing_ok=True)

@@ -27,6 +27,7 @@ from tessera.swarm.runners.tools import ToolSocket
 from tessera.swarm.runners.usage_limits import ProgramError, quotes_limit
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.transcript import recording
+from tessera.user_tasks.calls import CALL_KIND
 from tessera.worker import Context, Failed, Park, Release
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler
@@ -91,6 +92,8 @@ class ShellCommandHandler(TaskHandler):
         if isinstance(answer, Release):
             return None
         await asyncio.to_thread(blockers.resolve, context)
+        if context.lease.kind == CALL_KIND:  # only messages reach the workflow's stream
+            recorder.add("message", f"{answer}\n")
         return await asyncio.to_thread(ending.after_command, cast("str", answer))
 
     def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:

@@ -12,11 +12,12 @@ from pathlib import Path
 from tessera.core.errors import NotFound
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.task_costs import used_by
-from tessera.user_tasks.calls import call_in
+from tessera.user_tasks.calls import CALL_KIND, call_in
 from tessera.worker import Context
 
 
@@ -28,7 +29,7 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
 
     - the task was not created by a reviewer's request for changes or a workflow's follow-up,
     - the task has already failed once, or
-    - the conversation is not on this machine.
+    - the conversation is not on this machine, or another follow-up has continued it.
     """
     store, lease = context.store, context.lease
     returned = split_brief(lease.brief)[1]
@@ -40,6 +41,8 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
             [*call_in(lease.brief).earlier, *landing_tasks.attempts_of(store.task(lease.task_id))][-2],
             follow=True,
         )
+        if lease.kind == CALL_KIND and not unlanded.may_continue(repository, earlier.task_id, lease.task_id):
+            return None
         author = checkpoint.read(store.handover(earlier.task_id).checkpoint)
         if author is not None and author.session:
             path = Path(author.worktree.path)

@@ -63,7 +63,9 @@ class AppWorkers:
                 self.task_id = self._file.read_text()
                 if self.task.options(task_id=self.task_id).enqueue(**self._arguments).state() == "dead":
                     store.requeue(store.task(self.task_id, follow=True).task_id)
-                say(f"running {self.task.name} as the task {self.task_id}")
+                say(f"running {self.task.name} as the task {store.task(self.task_id, follow=True).task_id}")
+            else:
+                say(f"waiting for these tasks to be enqueued or scheduled: {', '.join(self._app.tasks)}")
         return self._app.queues
 
     def has_ended(self, store: Tessera) -> bool:

@@ -37,7 +37,6 @@ _LIST_BRANCHES: Final = "git branch --list 'tessera/*' 'tessera-agents/*'"
 _OBSOLETE: Final = {
     Status.LANDED: "interrupted or failed attempts at tasks that have landed",
     Status.REPLACED: "earlier tasks of issues that were started over",
-    Status.RETURNED: f"work that has not landed, kept for {UNLANDED_DAYS} days after its workflow ends",
 }
 
 
@@ -130,13 +129,15 @@ def report(
             if len(obsolete) > LINES_MAX:
                 advice = f"To list all of the agents' branches: {_LIST_BRANCHES}"
             yield f"branches of {what}: {len(obsolete):,}. {advice}"
+    if returned := [branch for branch, task in owners.items() if task.status is Status.RETURNED]:
+        yield f"branches kept until {UNLANDED_DAYS} days after their workflows end: {len(returned):,}"
     if with_pull_requests:
         urls = list(dict.fromkeys(task.pull_request.url for task in owners.values() if task.pull_request))
         yield from (f"not merged: the pull request {url}" for url in urls[:LINES_MAX])
         if len(urls) > LINES_MAX:
             yield f"other pull requests that are not merged: {len(urls) - LINES_MAX:,}"
     for branch, task in owners.items():
-        if task.status in _OBSOLETE or task.pull_request:
+        if task.status in (*_OBSOLETE, Status.RETURNED) or task.pull_request:
             del unmerged[branch]
     failed = {name for name, task in by_name.items() if task.status is Status.FAILED}
     yield from _unmerged_branches(checkout, target, unmerged, failed)
