@@ -16,7 +16,7 @@ from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.worker.outages import Outage
 
-POLL_SECONDS_MIN: Final = 0.02
+POLL_SECONDS_MIN: Final = 0.008
 POLL_SECONDS_MAX: Final = 0.2
 POLL_SHARE: Final = 0.02  # of the time since the last event
 LINGER_SECONDS: Final = 1.0  # before the thread ends, once no reader waits

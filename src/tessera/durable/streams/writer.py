@@ -18,7 +18,7 @@ from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.worker import reports
 from tessera.worker.held_lease import HeldLease
 
-WRITE_SECONDS: Final = 0.03  # between one worker's rounds of requests, in which it collects chunks
+WRITE_SECONDS: Final = 0.015  # between one worker's rounds of requests, in which it collects chunks
 PART_BYTES_MAX: Final = limits.TRANSCRIPT_ENTRY_BYTES_MAX - 2  # without the brackets
 BUFFER_BYTES_MAX: Final = 4 << 20  # of one task, during an outage; later chunks leave a gap
 REQUEST_BYTES_MAX: Final = 256 << 10
