@@ -27,11 +27,11 @@ def test_next_lease_receives_the_handover(bench: Bench) -> None:
     client.heartbeat(task_id, lease.fencing_token, progress="halfway", fraction=0.5, checkpoint=checkpoint)
     (summary,) = client.overview(queue).tasks
     assert (summary.title, summary.worker, summary.open_question) == ("Which file", "first", "May I?")
+    with bench.refused("invalid_request", task_id):
+        client.answer(question.question_id, "perhaps")
     bench.shorten(lease)
     bench.pass_seconds(PAST_SHORT)
     bench.lengthen(queue)
-    with bench.refused("invalid_request", task_id):
-        client.answer(question.question_id, "perhaps")
     client.answer(question.question_id, True, worker="ann")
 
     received = handover_of(bench.claim(queue, "second", handover=True))
