@@ -17,6 +17,7 @@ from tessera.core.safe_text import shortened, visible
 from tessera.core.terminal_text import reveal_controls
 from tessera.steps.models import Step, Steps
 from tessera.triage.models import WorkflowCost
+from tessera.waits.models import MessageSent
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -187,3 +188,8 @@ def _error(step: Step) -> str:
     """
     lines = (step.error or "").strip().split("\n")
     return shortened(lines[-1 if lines[0].startswith("Traceback") else 0], text_layout.LONG_TEXT)
+
+
+@view
+def _message_sent(answer: MessageSent) -> Renderable:
+    return Text(f"Sent message {answer.number}.")

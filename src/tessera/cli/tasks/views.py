@@ -34,11 +34,6 @@ def _enqueued(answer: models.Enqueued) -> Renderable:
 
 
 @view
-def _message_sent(answer: models.MessageSent) -> Renderable:
-    return Text(f"Sent message {answer.number}.")
-
-
-@view
 def _children(answer: models.Children) -> Renderable:
     return Text("\n".join(answer.children))
 
