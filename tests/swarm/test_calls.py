@@ -141,7 +141,6 @@ def test_a_pull_request_waits_for_the_workflow_to_start_its_repair(project, make
     assert len(swarm.team.pulls("open")) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_forge", [False, True], ids=["merge queue", "pull request"])
 def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_team, has_forge):  # noqa: F811
     """A reviewer sends one change back and rejects another. On a forge, CI also fails once."""

@@ -67,7 +67,7 @@ class Step(Call):
         super().__init__("step", name, inputs or calls.reader.of_step(name, function))
         self._usage, self._seconds, self._was_alone = Usage(), 0.0, True
         self._columns: dict[str, Any] = {}  # of the current try's row
-        self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock stands still
+        self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock is stopped
         self._activity = activity.Activity(
             f"step {name!r}", None, options.timeout, calls.execution.worker.activity
         )
@@ -345,7 +345,7 @@ class Step(Call):
             with _span(self.name):
                 yield self._function if test is None else test.step_function(self.name, self._function)
         finally:
-            step.emit = None  # a thread that has timed out may go on
+            step.emit = None  # a thread that has timed out may still be running
             running_step.reset(tokens[0])
             inside.reset(tokens[1])
             activity.current.reset(tokens[2])

@@ -93,7 +93,7 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
 
 
 def _marker(step: StepRow, scope: str) -> dict[str, object]:
-    """Return the columns of the entry that tells a worker where the copied history ends."""
+    """Return the columns of the entry that marks where the copied history ends."""
     detail = Raw(json_text({"type": "forked", "scope": scope}).encode())
     output = stored_steps.shown(step).detail
     return stored_steps.columns(NewStep(f"forked:{scope}", "forked", "internal", output, detail=detail), "")

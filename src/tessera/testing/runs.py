@@ -60,7 +60,7 @@ def run_task(
         send_messages: The messages that the task can receive: a list, or a list for each mailbox by name.
         fake_agent: A fake for coding agents, which gets the prompt and gives the output. If it raises an
             exception, the agent gives up.
-        fake_check: A fake for `Work.check`, which gets the work's prompt and tells whether it passes.
+        fake_check: A fake for `Work.check`, which gets the work's prompt and returns True if it passes.
         check_replay: After a task with steps finishes, replay it as a worker would after a crash.
             The replay must run no step and return the same result.
         **kwargs: The task's keyword arguments.

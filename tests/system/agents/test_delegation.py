@@ -11,7 +11,7 @@ from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps, document, report
 from tests.system.agents.waiting import until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.slow  # `mcp/test_delegation.py` covers the tools and their key without real programs
 
 
 def delegating() -> Steps:

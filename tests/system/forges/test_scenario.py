@@ -11,7 +11,7 @@ from tests.system.forges import work
 from tests.system.forges.scenario import ROUNDS, MakeScenario
 
 
-@pytest.mark.slow
+@pytest.mark.slow  # `test_faults_on_github.py` runs the same scenario with scripted agents
 @cases("kind", "gitea", "github")
 def test_claude_writes_and_codex_reviews(make_scenario: MakeScenario, kind: str) -> None:
     """Work that is sent back continues the author's conversation, and every round is reviewed once."""

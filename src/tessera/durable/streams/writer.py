@@ -151,7 +151,7 @@ class _SharedRequests:
         await self._round.wait()
 
     def send(self, store: AsyncTessera, append: Append) -> asyncio.Future[bool]:
-        """Return a future that tells whether the append was stored. If not, send it alone to learn why."""
+        """Return a future that is True if the append was stored. If not, send it alone to learn why."""
         self._waiting.append((append, asyncio.get_running_loop().create_future()))
         self._wake(store)
         return self._waiting[-1][1]

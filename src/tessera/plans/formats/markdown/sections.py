@@ -83,7 +83,7 @@ def _commonest_level(document: Document) -> list[Section]:
 
 
 def _deciding(boxes: list[Entry]) -> list[Entry]:
-    """Return the checkboxes that tell whether a section is finished: its steps, or else its criteria."""
+    """Return the checkboxes that show whether a section is finished: its steps, or else its criteria."""
     automatic = [box for box in boxes if "manual" not in words(f"{box.section.title} {box.label}")]
     return [box for box in boxes if not headings.is_criterion(box)] or automatic or boxes
 
