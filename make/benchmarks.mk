@@ -37,8 +37,9 @@ bench-peers: .venv/bench .venv/peers/installed postgres  ## compare Tessera's wo
 bench-pages: .venv/dev  ## time every page of the web UI with a million finished tasks
 	$(BIN)/python -m benchmarks.pages
 
-bench-durable: .venv/bench  ## compare durable steps and typed tasks with DBOS, and measure a long conversation
+bench-durable: .venv/bench postgres  ## compare durable steps and typed tasks with DBOS, and measure a long conversation
 	$(BIN)/python -m benchmarks.durable
+	$(BIN)/python -m benchmarks.remote_steps
 	$(BIN)/python -m benchmarks.conversation
 
 bench-streams: .venv/dev postgres  ## measure the delay of 100 streams from a worker to their readers
