@@ -15,6 +15,7 @@ import asyncio
 import contextvars
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -67,7 +68,9 @@ class Batcher(ABC):
         self._waiting: list[Entry] = []
         self._waiting_bytes = 0
         self._requests: set[asyncio.Task[None]] = set()
-        self._recent: dict[asyncio.Task[None], asyncio.TimerHandle] = {}  # requests that are not slow yet
+        self._sender: asyncio.Task[None] | None = None  # of `_waiting`, while that batch can grow
+        self._slow_at: list[float] = []  # for each batch in flight, when it stops holding back others
+        self._may_have_room = asyncio.Event()
 
     def call(self, fields: Mapping[str, Any], slot: Slot | None = None) -> Awaitable[Any]:
         """Add a request with these `fields` to the next batch, and return an awaitable for its response.
@@ -78,11 +81,14 @@ class Batcher(ABC):
         request = encode_with_models(fields)
         if len(request) > BYTES_MAX or _is_traced():
             return self._store.door.call(self._operation, request)
-        if len(self._waiting) >= self.entries_max or self._waiting_bytes + len(request) > BYTES_MAX:
-            self._flush()
         loop = asyncio.get_running_loop()
-        if not self._waiting:
-            loop.call_soon(self._flush_unless_busy)
+        is_full = len(self._waiting) >= self.entries_max or self._waiting_bytes + len(request) > BYTES_MAX
+        if is_full or self._sender is None or self._sender.done():
+            self._waiting, self._waiting_bytes = [], 0
+            self._may_have_room.set()  # a full batch is not held back
+            sending = self._send_in_turn(self._waiting, loop)
+            self._sender = asyncio.Task(sending, loop=loop, context=self._context.copy())
+            self._requests.add(self._sender)
         response = loop.create_future()
         self._waiting.append(Entry(Raw(request), response, slot))
         self._waiting_bytes += len(request)
@@ -112,8 +118,8 @@ class Batcher(ABC):
             outcome = error
         self._deliver([entry], [outcome])
 
-    async def _request(self, operation: str, **fields: Any) -> Any:
-        return await self._store.door.call(operation, msgspec.json.encode(fields))
+    def _request(self, operation: str, **fields: Any) -> Awaitable[Any]:
+        return self._store.door.call(operation, msgspec.json.encode(fields))
 
     def _deliver(self, entries: Sequence[Entry], outcomes: Sequence[Any]) -> None:
         """Resolve each entry's future with the matching item of `outcomes`.
@@ -132,35 +138,28 @@ class Batcher(ABC):
             else:
                 entry.response.set_result(outcome)
 
-    def _flush_unless_busy(self) -> None:
-        if len(self._recent) < IN_FLIGHT:
-            self._flush()
-
-    def _flush(self) -> None:
-        entries = [entry for entry in self._waiting if not entry.response.done()]
-        self._waiting, self._waiting_bytes = [], 0
-        if entries:
-            loop = asyncio.get_running_loop()
-            request = loop.create_task(self._send_or_split(entries), context=self._context.copy())
-            self._requests.add(request)
-            self._recent[request] = loop.call_later(SLOW_SECONDS, self._make_room, request)
-            request.add_done_callback(self._make_room)
-
-    async def _send_or_split(self, entries: list[Entry]) -> None:
-        """Send a batch. If the whole batch is rejected, resend each entry alone so only bad ones fail."""
+    async def _send_in_turn(self, batch: list[Entry], loop: asyncio.AbstractEventLoop) -> None:
+        """Send a batch, which grows until its turn. If it is rejected as a whole, resend each entry alone."""
+        while batch is self._waiting:
+            if len(self._slow_at) < IN_FLIGHT or self._slow_at[-IN_FLIGHT] <= loop.time():
+                self._waiting, self._sender = [], None
+                break
+            self._may_have_room.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(self._slow_at[-IN_FLIGHT]):
+                    await self._may_have_room.wait()
+        self._slow_at.append(slow_at := loop.time() + SLOW_SECONDS)
         try:
-            await self._send(entries)
+            if entries := [entry for entry in batch if not entry.response.done()]:
+                await self._send(entries)
         except TRANSIENT_ERRORS as error:  # each attempt retries for as long as its own lease allows
             self._deliver(entries, [error] * len(entries))
         except Exception:
             await self._send_each(entries)
-
-    def _make_room(self, request: asyncio.Task[None]) -> None:
-        if request.done():
-            self._requests.discard(request)
-        if (timer := self._recent.pop(request, None)) is not None:
-            timer.cancel()
-            self._flush_unless_busy()
+        finally:
+            self._requests.discard(asyncio.current_task(loop))
+            self._slow_at.remove(slow_at)
+            self._may_have_room.set()
 
 
 class HeartbeatBatcher(Batcher):
@@ -222,8 +221,8 @@ class ResultBatcher(Batcher):
             refill.unanswered()
             return
         refill.answered(leases)
-        for _ in range(ITERATIONS_PER_HANDLER):  # handlers that return immediately join the waiting results
-            await asyncio.sleep(0)
+        for _ in range(ITERATIONS_PER_HANDLER if self._waiting else 0):
+            await asyncio.sleep(0)  # handlers that return immediately join the waiting results
 
 
 def _is_traced() -> bool:
