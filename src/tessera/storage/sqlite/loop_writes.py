@@ -11,10 +11,12 @@ Why: docs/decisions/sqlite.md#workers-share-the-librarys-writer
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Collection
 from concurrent.futures import Executor
 from contextlib import suppress
 from functools import partial
+from queue import SimpleQueue
 from typing import Any, Final, Protocol
 
 from tessera.core.errors import Unavailable
@@ -59,6 +61,7 @@ class SqliteLoopWrites:
         self._turn_planned = False
         self._is_thread_writing = False  # later operations wait, so that they cannot overtake earlier ones
         self._version: object = None  # the store's version at the last `forget_changes`
+        self._unsynced: SimpleQueue[list[Job] | None] | None = None  # set while the sync thread runs
 
     def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
         """Queue an operation and return a future that resolves once its outcome is on disk."""
@@ -81,7 +84,10 @@ class SqliteLoopWrites:
             seconds = min(seconds * CHECK_BACKOFF, CHECK_SECONDS_MAX)
 
     def close(self) -> None:
-        """Do nothing, because this class has no background watcher to stop."""
+        """End the sync thread once it has finished its work."""
+        unsynced, self._unsynced = self._unsynced, None
+        if unsynced is not None:
+            unsynced.put(None)
 
     def _plan_turn(self) -> None:
         if self._queue and not (self._turn_planned or self._is_thread_writing):
@@ -103,12 +109,25 @@ class SqliteLoopWrites:
 
     def _run(self, jobs: list[Job]) -> None:
         self._engine.run_together(jobs, wait=False)
-        left = [job for job in jobs if job.outcome is AGAIN]
-        if not left and self._engine.is_durable(jobs):
+        if left := [job for job in jobs if job.outcome is AGAIN]:
+            self._is_thread_writing = True
+            self._threads.submit(self._finish_in_thread, jobs, left)
+        elif self._engine.is_durable(jobs):
             answer(jobs)
         else:
-            self._is_thread_writing = bool(left)
-            self._threads.submit(self._finish_in_thread, jobs, left)
+            self._unsynced = self._unsynced or self._start_sync_thread()
+            self._unsynced.put(jobs)
+
+    def _start_sync_thread(self) -> SimpleQueue[list[Job] | None]:
+        """Start a thread that syncs the batches in the returned queue. A pool costs more for each batch."""
+
+        def sync_each() -> None:
+            for jobs in iter(unsynced.get, None):
+                self._finish_in_thread(jobs, [])
+
+        unsynced: SimpleQueue[list[Job] | None] = SimpleQueue()
+        threading.Thread(target=sync_each, name="tessera-worker-sync", daemon=True).start()
+        return unsynced
 
     def _finish_in_thread(self, jobs: list[Job], left: list[Job]) -> None:
         """Run the unfinished jobs in `left`, sync the disk, then deliver the outcomes of all `jobs`."""
