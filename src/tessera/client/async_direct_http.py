@@ -39,13 +39,12 @@ class AsyncDirectHttp(SocketPool):
         """Send a request and return the response. Raise `Unavailable` if no valid response arrives."""
         connection = self._reusable() or await self._connect()
         seconds = READ_SECONDS + sent.waits_seconds
-        reply = Reply()
         self._busy.add(connection)
         try:
             if self.is_closed:
                 raise closed_error()
             await _send(connection, self._encode(sent), seconds)
-            await _receive(connection, reply, seconds)
+            reply = await _receive(connection, seconds)
         except BaseException as error:  # also on cancellation, which ends a long poll in the service
             connection.close()
             if isinstance(error, OSError):
@@ -150,8 +149,8 @@ async def _send(connection: socket.socket, request: bytes, seconds: float) -> No
             raise no_response_error("WriteTimeout")
 
 
-async def _receive(connection: socket.socket, reply: Reply, seconds: float) -> None:
-    to_write = False
+async def _receive(connection: socket.socket, seconds: float) -> Reply:
+    reply, to_write = Reply(), False
     while not reply.is_complete:
         await _wait(connection, seconds, to_write=to_write)
         try:
@@ -159,6 +158,7 @@ async def _receive(connection: socket.socket, reply: Reply, seconds: float) -> N
                 reply.feed(connection.recv(CHUNK_BYTES))
         except (BlockingIOError, SSLWantReadError, SSLWantWriteError) as blocked:
             to_write = isinstance(blocked, SSLWantWriteError)
+    return reply
 
 
 async def _wait(connection: socket.socket, seconds: float, *, to_write: bool) -> None:

@@ -116,7 +116,12 @@ class Sent(Struct, frozen=True):
     headers: dict[str, str]
     content: bytes | None
     waits_seconds: float  # how long the service may delay the response (long polling)
-    repeatable: bool  # the request is idempotent
+    document: bytes  # all fields, as JSON
+
+    @property
+    def repeatable(self) -> bool:
+        """True if the request is idempotent."""
+        return repeatable(self.row, _without_nulls(self.row, _decode_members(self.document)))
 
     def __repr__(self) -> str:
         """Show the method and path. The headers are omitted because they contain the API key."""
@@ -170,7 +175,6 @@ class Wire:
 
             review_authors.refuse_in_client(msgspec.json.decode(answer))
         waits = sum([_seconds(fields[name]) for name in _WAITS if name in fields])
-        is_repeatable = repeatable(row, fields)
         headers = self._headers(row, document, fields)
         path, named = row.path, {}
         if "{" in path:
@@ -187,7 +191,7 @@ class Wire:
             headers["Content-Type"] = "application/json"
             content = msgspec.json.encode(fields)
         target = f"{path}?{urlencode(query)}" if query else path
-        return Sent(row, row.method, target, named, headers, content, waits, is_repeatable)
+        return Sent(row, row.method, target, named, headers, content, waits, document)
 
     def decode(self, sent: Sent, received: Received) -> Any:
         """Decode an HTTP response into the operation's response model, or raise the error that it reports."""
