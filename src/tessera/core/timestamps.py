@@ -27,6 +27,7 @@ def rfc3339_or_none(instant_us: int | None) -> str | None:
     return None if instant_us is None else rfc3339(instant_us)
 
 
+@lru_cache(maxsize=16)  # the leases of one claim have the same times
 def instant_us(stamp: str) -> int:
     """Parse an RFC 3339 timestamp into microseconds since 1970. Raises `ValueError` if it is invalid."""
     return (datetime.fromisoformat(stamp) - _EPOCH) // _MICROSECOND

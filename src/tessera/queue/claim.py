@@ -316,6 +316,8 @@ def _existing_leases(
     held: list[TaskRow] = tx.all(
         "tasks_claimed_under", claim_key=key, key_id=caller.key_id, queues=json_text(list(by_number))
     )
+    if not (held or assignments.all):
+        return []
     found = {
         each.after.serial: (each.after, _lease(each)) for each in assignments.with_key(caller, queues, key)
     }

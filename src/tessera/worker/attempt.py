@@ -59,7 +59,7 @@ class Attempt:
         self.context = context
         self._runtime = runtime
         self._start_us = runtime.elapsed_us()
-        self._loop = asyncio.get_running_loop()
+        self._loop = context._loop
         self._ended: asyncio.Future[Any] = self._loop.create_future()
         self._variables = contextvars.copy_context()  # includes the trace context
         self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
@@ -94,14 +94,16 @@ class Attempt:
         held = self.held
         held.when_progressed, held.is_patient = self._hasten_heartbeat, True
         self.context.activity.time_out = self._time_out
-        self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, held.seconds_left / 2)))
+        seconds_left = held.seconds_left
+        self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, seconds_left / 2)))
         try:
-            if held.seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
+            if seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
                 self._lose()  # the claim's response was read too late
             if held.lease.children and children.may_lack_outputs(held.lease):
                 await self._load_child_outputs()
             await self._call(handler, on_loop)
-            if self._is_empty_split():  # there is nothing to wait for
+            if isinstance(split := self._outcome(), Split) and split.children in ([], ()):
+                # There are no children to wait for.
                 held.lease = replace(held.lease, children=held.lease.children or children.NoChildren())
                 self._ended = self._loop.create_future()
                 await self._call(handler, on_loop)
@@ -133,10 +135,6 @@ class Attempt:
         if not (self._ended.done() or self.context.stopping or self.context.lost):
             self._start(handler, on_loop)
             await self._until_ended()
-
-    def _is_empty_split(self) -> bool:
-        outcome = self._outcome()
-        return isinstance(outcome, Split) and outcome.children in ([], ())
 
     def _start(self, handler: Handler, on_loop: bool) -> None:
         running, variables = self.context.activity, contextvars.copy_context()  # with the trace context

@@ -103,7 +103,7 @@ class HeldLease:
         self._end_seconds = 0.0  # the time allowed for ending the lease
         self._end_by = 0.0  # when that time is up, on the event loop's clock
         self._checks = 0  # how often the request to end the lease was found unanswered
-        self._retry_timeout: asyncio.Timeout | None = None
+        self._ending: asyncio.Task[Any] | None = None  # sends that request; None once its time is up
         self._is_submitting = False
         self._release_seconds: float | None = None
         self._result_seconds: float | None = None
@@ -467,12 +467,17 @@ class HeldLease:
         self._is_submitting = is_result
         limit = self._result_seconds if is_result else self._release_seconds
         self._end_seconds = max(END_SECONDS_MIN, self.seconds_left) if limit is None else limit
-        self._end_by, self._checks = asyncio.get_running_loop().time() + self._end_seconds, 0
+        self._ending = task = asyncio.current_task()  # `asyncio.timeout` would cost every task much more
+        assert task is not None
+        self._end_by, self._checks = task.get_loop().time() + self._end_seconds, 0
         self.link.timer.schedule(self._check_delay, WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING)
         try:
-            async with asyncio.timeout(None) as self._retry_timeout:
-                return await self.request(action)
-        except TimeoutError:
+            return await self.request(action)
+        except (asyncio.CancelledError, TimeoutError) as error:
+            if self._ending is None:
+                task.uncancel()
+            elif not isinstance(error, TimeoutError):
+                raise
             hurried = (self._result_seconds if is_result else self._release_seconds) is not None
             end = "the worker stopped" if hurried else "the lease expired"
             raise errors.Unavailable(
@@ -480,21 +485,22 @@ class HeldLease:
             ) from None
         finally:
             self.link.timer.cancel(self._check_delay)
-            self._retry_timeout = None
+            self._ending = None
 
     def _check_delay(self) -> None:
         """Cancel the pending submit, release or similar request if it has run out of time.
 
         A timer calls this periodically. It also warns once if the store is slow to accept a result.
         """
-        assert self._retry_timeout is not None
+        assert self._ending is not None
         loop = asyncio.get_running_loop()
         self._checks += 1
         # An unreleased lease just expires, so no result is at risk.
         if self._checks == CHECKS_BEFORE_WARNING and self._is_submitting:
             loop.call_soon(self.link.on_submit_delayed, self.lease, self._end_seconds)
         if loop.time() >= self._end_by and (self.shows_life or not self.is_patient):
-            self._retry_timeout.reschedule(self._end_by)
+            self._ending.cancel()
+            self._ending = None
         else:
             self.link.timer.schedule(self._check_delay, WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING)
 

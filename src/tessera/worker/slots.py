@@ -104,7 +104,7 @@ class WorkerRun:
         self._error: BaseException | None = None
         self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
         self._is_single = settings.once or settings.claim_once
-        self._timer = SharedTimer()
+        self._loop, self._timer = asyncio.get_running_loop(), SharedTimer()
         self._announcing: asyncio.Task[None] | None = None
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
         results, heartbeats = ResultBatcher(async_store, self._refill), HeartbeatBatcher(async_store)
@@ -158,14 +158,15 @@ class WorkerRun:
         if at_once:
             self._give_up(at_once)
         else:
-            asyncio.get_running_loop().call_later(self._settings.grace_seconds, self._give_up, at_once)
+            self._loop.call_later(self._settings.grace_seconds, self._give_up, at_once)
 
     def _give_up(self, at_once: bool) -> None:
         for attempt in self._attempts:
             attempt.give_up(at_once)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.Task(work, context=self._variables.copy())  # only handlers need the task factory
+        # Only handlers need the task factory.
+        task = asyncio.Task(work, loop=self._loop, context=self._variables.copy())
         self._tasks.add(task)
         task.add_done_callback(self._reap)
 
@@ -338,7 +339,7 @@ class WorkerRun:
             or has_too_many_threads()
         ):
             return None
-        limit = sum(slot.pass_on() for slot in finished)
+        limit = sum(map(Slot.pass_on, finished))
         if not limit:
             return None
         settings, key, sent_us = self._settings, self._new_key(), self._runtime.elapsed_us()
@@ -428,9 +429,7 @@ class WorkerRun:
     def _start(self, leases: list[Lease], slots: Slots, key: str) -> None:
         for lease in leases:
             self._spawn(self._process(lease, Slot(slots)))
-        asyncio.get_running_loop().call_soon(
-            self.watchdog.open_claims.discard, key
-        )  # once the attempts exist
+        self._loop.call_soon(self.watchdog.open_claims.discard, key)  # once the attempts exist
 
     async def _process(self, lease: Lease, slot: Slot) -> None:
         """Run the handler for one leased task, report the outcome to the listener, and free `slot`.

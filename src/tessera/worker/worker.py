@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import inspect
 import os
 import platform
 import threading
-from collections.abc import Callable, Iterable
-from contextlib import nullcontext
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
+from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -26,6 +27,8 @@ from tessera.worker.shutdown import SUBMIT_SECONDS, Shutdown
 from tessera.worker.slots import ANY, MayClaim, Settings, WorkerRun, active_runs
 from tessera.worker.store_access import async_view
 
+YOUNG_OBJECTS_PER_SLOT: Final = 80  # more than an attempt allocates
+YOUNG_OBJECTS_MAX: Final = 30_000
 AnyHandler = TypeVar("AnyHandler", bound=Callable[..., Any])
 
 
@@ -259,7 +262,8 @@ class Worker:
         with (
             self._shutdown.handling_signals(self.stop, self._settings.grace_seconds)
             if in_main
-            else nullcontext()
+            else nullcontext(),
+            _collecting_garbage_after(YOUNG_OBJECTS_PER_SLOT * self._parallel) if in_main else nullcontext(),
         ):
             await self._serve(**mode)
 
@@ -325,6 +329,17 @@ class Worker:
         if self._shutdown.is_bounded and not at_once:
             loop.call_later(grace + SUBMIT_SECONDS, run.stop, True)
             log.info("stopping: running steps get up to %g s to finish", grace)
+
+
+@contextmanager
+def _collecting_garbage_after(objects: int) -> Iterator[None]:
+    """Raise the garbage collector's threshold, so that starting a batch of attempts does not trigger it."""
+    previous = gc.get_threshold()[0]
+    gc.set_threshold(previous and max(previous, min(objects, YOUNG_OBJECTS_MAX)))  # 0 means never
+    try:
+        yield
+    finally:
+        gc.set_threshold(previous)
 
 
 def _check_signature(handler: Handler) -> None:

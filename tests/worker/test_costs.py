@@ -1,0 +1,72 @@
+"""What each task costs a worker that runs one at a time, in requests, commits, syncs and threads."""
+
+from __future__ import annotations
+
+import gc
+import threading
+from collections import Counter
+from unittest.mock import patch
+
+import pytest
+
+import tessera
+from tessera.client.asynchronous import AsyncHttpTransport
+from tessera.storage.sqlite import wal
+from tessera.storage.sqlite.writer import Writer
+from tessera.worker import Worker
+from tessera.worker.store_access import LoopTransport
+
+TASKS = [{"queue": "q", "kind": "k", "brief": {}}] * 10
+
+
+@pytest.fixture(autouse=True)
+def _no_periodic_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def announce(_run: object) -> float:
+        return 3_600
+
+    monkeypatch.setattr("tessera.worker.slots.WorkerRun._announce", announce)
+    monkeypatch.setattr("tessera.worker.watchdog.TICK_SECONDS", 3_600)
+
+
+def test_a_task_takes_one_request(backend) -> None:
+    backend.owner.define_queue("q", heartbeat_seconds=600)
+    backend.owner.enqueue_batch(TASKS)
+    worker, counts = backend.worker(), []
+    transport = LoopTransport if backend.store is backend.owner else AsyncHttpTransport
+    worker.handles()(lambda lease, context: counts.append(call.call_count))
+    with patch.object(transport, "call", autospec=True, side_effect=transport.call) as call:
+        worker.run(drain=True)
+
+    operations = Counter(each.args[1] for each in call.call_args_list[counts[0] : counts[-1]])
+    assert operations == {"submit_and_claim": len(TASKS) - 1}
+
+
+def test_a_task_takes_one_commit_and_one_sync_before_the_next_starts(tmp_path, monkeypatch) -> None:
+    """All syncs run in one thread, which ends with the worker."""
+    with tessera.open(tmp_path / "store.db") as store:
+        store.define_queue("q", heartbeat_seconds=600)
+        store.enqueue_batch(TASKS)
+        worker, syncs, counts = Worker("q", store), [], []
+        monkeypatch.setattr(wal, "fdatasync", lambda _: syncs.append(threading.current_thread()))
+        worker.handles()(lambda lease, context: counts.append((commit.call_count, len(syncs))))
+        with patch.object(Writer, "commit", autospec=True, side_effect=Writer.commit) as commit:
+            worker.run(drain=True)
+
+    commits_before, syncs_before = counts[0]
+    assert counts == [(commits_before + n, syncs_before + n) for n in range(len(TASKS))]
+    (thread,) = set(syncs[syncs_before : counts[-1][1]])
+    thread.join(20)
+    assert not thread.is_alive()
+
+
+@pytest.mark.parametrize(("before", "during"), [(700, 5_120), (0, 0), (50_000, 50_000)])
+def test_garbage_is_collected_less_often_only_while_a_worker_runs(store, request, before, during) -> None:
+    original = gc.get_threshold()
+    request.addfinalizer(lambda: gc.set_threshold(*original))
+    gc.set_threshold(before)
+    task_id, worker = store.enqueue(TASKS[0]), Worker("q", store, parallel=64)
+    worker.handles()(lambda lease, context: gc.get_threshold()[0])
+    worker.run(drain=True)
+
+    assert store.results(task_id)[0].output == during
+    assert gc.get_threshold() == (before, *original[1:])
