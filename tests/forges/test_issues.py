@@ -476,6 +476,22 @@ def test_an_edit_reaches_a_task_until_it_starts_and_is_then_reported(issues, sto
     assert all("keeps the earlier text" in issues.status(number) for number in (first, second))
 
 
+def test_undoing_a_mass_withdrawal_one_issue_at_a_time_cancels_nothing(issues):
+    numbers = [issues.team.open_issue(f"Issue {n}", label=LABEL) for n in range(source.CANCELLATIONS_MAX + 1)]
+    issues.settle()
+    for number in numbers:
+        issues.team.close(number)
+    questions = []
+    for number in numbers:
+        issues.source.poll(questions.append)
+        issues.team.reopen(number)
+    issues.source.poll(questions.append)
+
+    assert "Many issues" in questions[0]
+    assert questions == [questions[0]] * len(numbers) + [""]
+    assert {issues.task(number).state for number in numbers} == {"ready"}
+
+
 def test_the_poller_asks_before_it_cancels_many_tasks_and_reports_a_rejected_token(github_team, tmp_path):
     team, settings = github_team, github_team.settings(issues=config.Issues(LABEL), poll_seconds=0.02)
     numbers = [team.open_issue(f"Issue {n}", label=LABEL) for n in range(source.CANCELLATIONS_MAX + 1)]

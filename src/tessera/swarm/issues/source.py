@@ -80,6 +80,7 @@ class IssueSource:
         self._active: dict[int, UserTask] = {}
         self._memory: defaultdict[int, _Memory] = defaultdict(_Memory)
         self._is_settled = False
+        self._question, self._doubted = "", set[int]()  # the open question, and the issues that it names
 
     def poll(self, confirm: Callable[[str], bool] = lambda _: False) -> bool:
         """Sync issues and tasks once. Return True if done, or False if work remains for the next poll.
@@ -104,8 +105,11 @@ class IssueSource:
                     number, issue := read(self._forge, number)
                 ):
                     leaving[number] = issue
-        question = self._doubt(leaving)
-        may_withdraw = confirm(question) or not question
+        # A mistake is undone issue by issue, or during a poll, so the question stays for those that remain.
+        if not (doubted := leaving.keys() & self._active.keys()) or not doubted <= self._doubted:
+            self._question = self._doubt(leaving)
+            self._doubted = doubted if self._question else set()
+        may_withdraw = confirm(self._question) or not self._question
         for number, issue in leaving.items():
             with self._isolating(number):
                 if may_withdraw:
@@ -233,7 +237,7 @@ class IssueSource:
         if is_unlabelled and not self.listed and not self._forge.has_label(self._label):
             problem = f"The label {self._label!r} no longer exists"
             advice = "rename it back, or change `label` under [forge.issues] and restart"
-        elif count > CANCELLATIONS_MAX:
+        elif count > CANCELLATIONS_MAX or not self._doubted.isdisjoint(tasks):
             problem, advice = "Many issues were closed or lost their label together", "undo that"
         else:
             return ""
