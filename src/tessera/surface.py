@@ -356,7 +356,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "steps.operations.record_steps", "RecordSteps", "StepsRecorded", "/v1/steps", _HOLDER, "work",
-        idempotent=True,
+        idempotent=True, many="steps.operations.record_many",
     ),
     Row("steps.operations.steps", "ReadSteps", "Steps", "/v1/tasks/{task_id}/steps", _QUEUE, "steps", "GET"),
     Row(

@@ -15,7 +15,7 @@ from tessera.core.runtime import real_runtime
 from tessera.queue.models import Claim, Empty, Lease
 from tessera.schedules.claim import claim
 from tessera.storage.jobs import Job
-from tessera.storage.postgres.connection import ENGINE, SESSION, connect
+from tessera.storage.postgres.connection import SESSION, connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.engine import PostgresEngine
@@ -23,7 +23,7 @@ from tessera.storage.postgres.workers import Runner, WorkerPool
 from tessera.storage.postgres.writer import Writer
 from tessera.surface import SURFACE
 from tessera.testing import World
-from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
+from tests.storage.verified_store import LOCK_LOG, QUEUE, wait_for_lock_waiter
 
 HELD = """select from pg_locks l join pg_database d on d.oid = l.database
   where l.locktype = 'advisory' and l.granted and d.datname = current_database()"""
@@ -46,7 +46,7 @@ def test_the_library_terminates_a_stalled_transaction(
     monkeypatch.setattr("tessera.storage.postgres.writer.IDLE_WRITE_SECONDS_MAX", 1)
     with tessera.open(dsn) as waiting, connect(Dsn(f"{dsn}&application_name={name}"))[0] as stalled:
         stalled.pgconn.enter_pipeline_mode()
-        for statement in ("begin", ENGINE["lock_log"].text):
+        for statement in ("begin", LOCK_LOG):
             stalled.pgconn.send_query_params(statement.encode(), None)
         stalled.pgconn.send_flush_request()
         stalled.pgconn.flush()

@@ -23,7 +23,7 @@ from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, migrate
 from tessera.testing_postgres import Server
-from tests.storage.verified_store import verified_store, wait_for_lock_waiter
+from tests.storage.verified_store import LOCK_LOG, verified_store, wait_for_lock_waiter
 from tests.support.waiting import until
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "postgres.md"
@@ -92,7 +92,7 @@ def test_pooled_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None
 def test_a_lost_pooled_session_is_replaced(store_dsn: str) -> None:
     with pgbouncer(store_dsn) as pooled, verified_store(pooled) as store, ThreadPoolExecutor() as threads:
         with connect(Dsn(store_dsn))[0] as other, other.transaction():
-            other.run("lock_log")
+            other.execute(LOCK_LOG)
             enqueued = threads.submit(store.enqueue, queue="q", kind="k", brief={})
             wait_for_lock_waiter(store_dsn)
             other.execute(
@@ -144,7 +144,7 @@ def test_stores_in_one_database_are_independent(dsn: str, url: str) -> None:
     ):
         node.execute(f"listen {node.session.channel}")
         with node.transaction():
-            node.run("lock_log")
+            node.execute(node.scoped(LOCK_LOG))
             node.run("lock_claim_keys", keys='["key"]')
             two.define_queue("other")
             two.enqueue(queue="other", kind="k", brief={})

@@ -10,6 +10,7 @@ import psycopg
 import tessera
 
 QUEUE = {"lease_seconds": 3_600, "heartbeat_seconds": 600}
+LOCK_LOG = "select pg_advisory_xact_lock(1413829459, 2)"  # as every release does before it appends events
 _WAITING = """select from pg_locks join pg_stat_activity using (pid)
   where not granted and datname = current_database()"""
 

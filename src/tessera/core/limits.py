@@ -151,6 +151,7 @@ IDLE_QUERY_SECONDS_MAX: Final = 120
 RELOCKS_MAX: Final = 8  # reruns of an operation that read rows it had not locked
 # send a pending write with this many rows early, so that the server can start on it
 ROWS_SENT_AHEAD: Final = 16
+OPTIMISTIC_PAUSE_TRANSACTIONS: Final = 32  # that read first, after the server has rejected an optimistic one
 POSTGRES_BATCH_MAX: Final = 128  # operations per transaction on PostgreSQL
 POSTGRES_BACKLOG_THRESHOLD: Final = 24  # start a second writer thread when this many operations are waiting
 LATE_SECONDS: Final = 0.004  # or when operations have waited this long

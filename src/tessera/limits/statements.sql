@@ -576,7 +576,8 @@ insert into permits (resource, permit, serial, attempt, started_at) values (:res
 
 -- name: end_permit
 -- Return a step's permits, and record its tokens.
-update permits set ended_at = :now, tokens = :tokens where permit = :permit and serial = :serial and ended_at is null;
+update permits set ended_at = coalesce(server_now, :now), tokens = :tokens
+where permit = :permit and serial = :serial and ended_at is null;
 
 -- name: forget_permits
 -- Delete the permits of a resource that are not running and have not been for a minute.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tessera.queue.models import Empty
+from tessera.queue.models import Empty, TaskSpec
 from tessera.queue.rows import Descendant, NamedTask, ResultRow, TaskRow
 from tessera.storage.hints import Hints, Locks
 
@@ -37,6 +37,12 @@ def _add_locks(locks: Locks, operation: str, request: Any) -> None:
         locks.tasks.update(getattr(part, "depends_on", ()))
 
 
+def _is_plain(spec: TaskSpec) -> bool:
+    """Return True if a new task has no timer, and nothing that relates it to other tasks."""
+    is_related = spec.depends_on or spec.uses or spec.alone or spec.unique_key is not None
+    return not (is_related or spec.delay_seconds or spec.cancel_after_seconds)
+
+
 POSTGRES = Hints(
     pools=_POOLS | dict.fromkeys(("release", "park", "split", "fan_out", "update_waits"), "holding"),
     locks=(_add_locks,),
@@ -45,6 +51,9 @@ POSTGRES = Hints(
     skip_locked=_CANDIDATES | {"lapsed_in_queue", "due_in_queue", "expired_in_queue"},
     skip_checks=_SKIP_CHECKS,
     empty_results=(Empty,),
+    optimistic={"enqueue": _is_plain},
+    optimistic_writes=frozenset({"insert_task", "insert_brief", "insert_budget"}),
+    assumed_empty=frozenset({"tasks_named"}),
 )
 D1 = Hints(
     pools=_POOLS,

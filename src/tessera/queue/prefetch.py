@@ -74,8 +74,11 @@ def _postgres_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[
         yield _tasks_read([entry.task_id for entry in request.heartbeats])
     elif isinstance(request, Claim):
         yield from _postgres_claim_reads(planner, calls)
+    elif isinstance(request, TaskSpec | TaskBatch):
+        specs = request.tasks if isinstance(request, TaskBatch) else [request]
+        yield from (read for read in _enqueue_reads(specs) if read.name == "tasks_named")
     elif isinstance(getattr(request, "task_id", None), str):
-        yield Read("task_named", (request.task_id,))
+        yield from (Read("task_named", (each.task_id,)) for _, each in calls)
 
 
 def _d1_reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:

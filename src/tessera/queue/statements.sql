@@ -24,7 +24,8 @@ where j.status in ('queued', 'in_progress') group by j.serial order by j.serial;
 -- name: insert_job
 -- Insert a model job.
 insert into jobs (job_id, serial, fencing_token, key_id, model, status, usage, cost_usd, created_at, updated_at, worker)
-values (:job_id, :serial, :fencing_token, :key_id, :model, :status, :usage, :cost_usd, :created_at, :updated_at, :worker);
+values (:job_id, :serial, :fencing_token, :key_id, :model, :status, :usage, :cost_usd, coalesce(server_now, :created_at),
+        coalesce(server_now, :updated_at), :worker);
 
 -- name: update_job
 -- Update a job, unless its status has changed since it was read.

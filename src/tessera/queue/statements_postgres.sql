@@ -28,7 +28,8 @@ with changed as (
   insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
                      dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
                      budget, fencing_token)
-  select v.task_id, v.queue, l.lane, v.state, v.priority, v.now, v.now, v.due, v.not_before, v.parent, v.depth,
+  select v.task_id, v.queue, l.lane, v.state, v.priority, coalesce(server_now, v.now), coalesce(server_now, v.now),
+    v.due, v.not_before, v.parent, v.depth,
     v.dependencies, v.pending_deps, v.wait_reason, v.requeued_from, v.requirement, v.cancel_at, v.uses, v.budget,
     coalesce((select value from meta where name = 'epoch'), 0)
   from unnest(:task_id::text[], :queue::bigint[], :kind::text[], :effect::smallint[], :state::smallint[],
@@ -93,7 +94,7 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 -- rows: as arrays
 -- Append events with consecutive sequence numbers and times that never decrease. The event log is locked.
 insert into events (seq, at, type, queue, task_id, worker, fencing_token, key_id, data)
-select coalesce(last.seq, 0) + v.place, greatest(v.at, last.at), v.type, v.queue, v.task_id, v.worker,
+select coalesce(last.seq, 0) + v.place, greatest(v.at, server_now, last.at), v.type, v.queue, v.task_id, v.worker,
   v.fencing_token, v.key_id, v.data
 from unnest(:at::bigint[], :type::smallint[], :queue::bigint[], :task_id::text[], :worker::text[],
   :fencing_token::bigint[], :key_id::text[], :data::text[])

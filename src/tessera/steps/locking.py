@@ -1,10 +1,32 @@
-"""Tell the PostgreSQL and D1 storage engines which thread pool runs the operations of a step.
-
-They use the pool that is reserved for workers that already hold a lease.
-"""
+"""How the PostgreSQL and D1 engines run the operations of a step."""
 
 from __future__ import annotations
 
-from tessera.storage.hints import Hints
+from collections.abc import Iterator
 
-POSTGRES = D1 = Hints(pools=dict.fromkeys(("record_steps", "start_step", "append_streams"), "holding"))
+from tessera.core.canonical_json import json_text
+from tessera.steps.models import RecordSteps, StartStep
+from tessera.storage.hints import Calls, Hints, Planner, Read
+
+_POOLS = dict.fromkeys(("record_steps", "start_step", "append_streams"), "holding")
+
+
+def _reads(planner: Planner, operation: str, calls: Calls) -> Iterator[Read]:
+    for _, request in calls:
+        if isinstance(request, RecordSteps):
+            keys = json_text([step.key for step in request.steps])
+            yield planner.read("steps_keyed", task_id=request.task_id, keys=keys)
+        elif isinstance(request, StartStep):
+            task = planner.recall("task_named", task_id=request.task_id)
+            if task is not None and task.budget is not None:
+                yield planner.read("budget_named", budget=task.budget)
+
+
+POSTGRES = Hints(
+    pools=_POOLS,
+    prefetch=(_reads,),
+    optimistic={"record_steps": lambda request: not any(step.blobs for step in request.steps)},
+    optimistic_writes=frozenset({"insert_step", "insert_job", "charge_budget", "end_permit"}),
+    assumed_empty=frozenset({"steps_keyed"}),
+)
+D1 = Hints(pools=_POOLS)

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.access.grants import Caller
 from tessera.core import limits, text_sizes
+from tessera.core.batch_outcomes import only, result_or_error
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.limits import budgets
 from tessera.queue import leases, tasks, transitions
@@ -31,47 +34,79 @@ def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
     A step whose key is already recorded is ignored, so a repeated request adds nothing. A new step's tokens
     and cost are also recorded as an LLM call, so that cost reports include them.
     """
-    columns = [stored_steps.columns(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
-    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
-    keys = json_text([step.key for step in request.steps])
-    known = {row.value for row in tx.all("steps_keyed", serial=task.serial, keys=keys)}
-    existing, rows, jobs = [], [], []
-    used: dict[str, StepBlobRow] = {}
-    for index, step in enumerate(request.steps):
-        if step.key in known:
-            existing.append(step.key)
-            continue
-        known.add(step.key)
-        for sha256 in (sha256 for sha256 in step.blobs if sha256 not in used):
-            if (blob := blobs.find(tx, task.serial, sha256)) is None:
-                raise InvalidRequest(
-                    f"steps[{index}].blobs: the task does not have the blob {sha256}, or it has expired: "
-                    "store it with `put_step_blob` first"
-                )
-            used[sha256] = blob
-        rows.append(
-            SimpleNamespace(serial=task.serial, attempt=task.attempts, recorded_at=tx.now, **columns[index])
-        )
-        if (step.input_tokens, step.output_tokens, step.cost_usd) != (None, None, None):
-            jobs.append(_job(runtime, task, step, tx.now))
+    return only(record_many(tx, runtime, [(caller, request)]))
+
+
+def record_many(
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, RecordSteps]]
+) -> list[StepsRecorded | TesseraError]:
+    """Process `record_steps` requests from several callers. A rejection does not affect the others."""
+    new = _NewSteps()
+    outcomes = [result_or_error(new.add, tx, runtime, caller, request) for caller, request in requests]
     runtime.reach("record_steps.read")
 
-    if rows:
-        tx.save_all("insert_step", rows)
-    if task.lapse and queue.max_crashes and any(row.kind != "internal" and not row.error for row in rows):
-        tasks.save(tx, replace(transitions.revised(task), lapse=None))  # progress resets the crash count
-        tx.ready(task.queue)  # its worker may now take another crashed task
-    if jobs:
-        tx.save_all("insert_job", jobs)
-        budgets.charge(
-            tx, task, sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
-        )
-    if ended := [row for row in rows if row.permit]:
-        tx.save_any("end_permit", [_ended(row, tx.now) for row in ended])
-    for blob in used.values():
-        blobs.keep(tx, blob)
+    new.write(tx)
     runtime.reach("record_steps.written")
-    return StepsRecorded(existing)
+    return outcomes
+
+
+class _NewSteps(Struct):
+    """The steps that a transaction has accepted, but not written yet."""
+
+    rows: dict[tuple[int, str], SimpleNamespace] = {}  # by task serial and key
+    used: dict[tuple[int, str], StepBlobRow] = {}  # by task serial and hash
+    jobs: list[tuple[TaskRow, list[JobRow]]] = []  # the model calls of each request
+    recovered: dict[int, TaskRow] = {}  # crashed tasks that have made progress, by serial
+
+    def add(self, tx: Transaction, runtime: Runtime, caller: Caller, request: RecordSteps) -> StepsRecorded:
+        """Accept all of a request's new steps, or raise an error and accept none."""
+        columns = [stored_steps.columns(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
+        task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+        keys = json_text([step.key for step in request.steps])
+        known = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=keys)}
+        existing, accepted, jobs = [], [], []
+        used: dict[tuple[int, str], StepBlobRow] = {}
+        for index, step in enumerate(request.steps):
+            if step.key in known or (task.serial, step.key) in self.rows:
+                existing.append(step.key)
+                continue
+            known.add(step.key)
+            for sha256 in (sha256 for sha256 in step.blobs if (task.serial, sha256) not in used):
+                if (blob := blobs.find(tx, task.serial, sha256)) is None:
+                    raise InvalidRequest(
+                        f"steps[{index}].blobs: the task does not have the blob {sha256}, or it has expired: "
+                        "store it with `put_step_blob` first"
+                    )
+                used[task.serial, sha256] = blob
+            accepted.append((step, columns[index]))
+        self.used |= used
+        for step, values in accepted:
+            row = SimpleNamespace(serial=task.serial, attempt=task.attempts, recorded_at=tx.now, **values)
+            self.rows[task.serial, step.key] = row
+            if (step.input_tokens, step.output_tokens, step.cost_usd) != (None, None, None):
+                jobs.append(_job(runtime, task, step, tx.now))
+            if task.lapse and queue.max_crashes and step.kind != "internal" and not step.error:
+                self.recovered[task.serial] = task
+        if jobs:
+            self.jobs.append((task, jobs))
+        return StepsRecorded(existing)
+
+    def write(self, tx: Transaction) -> None:
+        """Save the steps, and charge their costs."""
+        if self.rows:
+            tx.save_all("insert_step", list(self.rows.values()))
+        for task in self.recovered.values():
+            tasks.save(tx, replace(transitions.revised(task), lapse=None))  # progress resets the crash count
+            tx.ready(task.queue)  # its worker may now take another crashed task
+        if self.jobs:
+            tx.save_all("insert_job", [job for _, jobs in self.jobs for job in jobs])
+        for task, jobs in sorted(self.jobs, key=lambda pair: pair[0].budget or ""):  # avoids deadlocks
+            usd, tokens = sum(job.cost_usd or 0 for job in jobs), sum(tokens_in(job.usage) for job in jobs)
+            budgets.charge(tx, task, usd, tokens)
+        if ended := [row for row in self.rows.values() if row.permit]:
+            tx.save_any("end_permit", [_ended(row, tx.now) for row in ended])
+        for blob in self.used.values():
+            blobs.keep(tx, blob)
 
 
 def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps) -> Steps:

@@ -57,7 +57,7 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
 
 def _step(tx: Transaction, task: TaskRow, key: str) -> StepRow:
     wanted = json_text(["format", "upgraded", "cancelled"])
-    marks = {row.value for row in tx.all("steps_keyed", serial=task.serial, keys=wanted)}
+    marks = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=wanted)}
     place = tx.one("last_step_with_prefix", serial=task.serial, first=key, last=key)
     rows = (
         tx.all("steps_between", serial=task.serial, after=place.number - 1, last=place.number)

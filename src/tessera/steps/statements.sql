@@ -1,15 +1,16 @@
 -- name: steps_keyed
 -- row: Text
 -- List the keys in `keys` (a JSON array) that a task has recorded.
-select s.key as value from json_each(:keys) j cross join steps s on s.serial = :serial and s.key = j.value;
+select s.key as value from json_each(:keys) j
+  cross join steps s on s.serial = (select serial from tasks where task_id = :task_id) and s.key = j.value;
 
 -- name: insert_step
 -- Insert a step after the task's last one.
 insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, duration_seconds, model,
                    input_tokens, output_tokens, cost_usd, sha256, error, blobs, detail, output, input)
 values (:serial, 1 + coalesce((select max(number) from steps where serial = :serial), 0), :size, :attempt, 0,
-        :recorded_at, :key, :name, :kind, :duration_seconds, :model, :input_tokens, :output_tokens, :cost_usd, :sha256,
-        :error, :blobs, :detail, :output, :input);
+        coalesce(server_now, :recorded_at), :key, :name, :kind, :duration_seconds, :model, :input_tokens, :output_tokens,
+        :cost_usd, :sha256, :error, :blobs, :detail, :output, :input);
 
 -- name: step_sizes
 -- row: StepSize

@@ -1,8 +1,9 @@
 -- name: steps_keyed
 -- row: Text
 -- List the keys in `keys` (a JSON array) that a task has recorded.
-select s.key as value from json_array_elements_text(cast(:keys as json)) j (value)
-  join lateral (select key from steps where serial = :serial and key = j.value collate "C" limit 1) s on true;
+select s.key as value from tasks t join json_array_elements_text(cast(:keys as json)) j (value) on true
+  join lateral (select key from steps where serial = t.serial and key = j.value collate "C" limit 1) s on true
+where t.task_id = :task_id;
 
 -- name: steps_between
 -- row: StepRow

@@ -17,6 +17,8 @@ A statement marked `-- rows: as arrays` writes many rows at once. PostgreSQL rec
 parameter. D1 receives one JSON array, which the SQL reads as the table `given_rows`. SQLite runs the
 statement once per row.
 
+`server_now` is the timestamp that PostgreSQL chose for an optimistic transaction, and otherwise null.
+
 Why: docs/decisions/postgres.md#one-sql-catalogue
 """
 
@@ -83,12 +85,16 @@ class Dialect(Struct, frozen=True):
 
 
 # SQLite runs a multi-row write once per row, so it needs no `given_rows` table.
-SQLITE = Dialect(None, "?", (("given_rows j cross join ", ""),))
+SQLITE = Dialect(None, "?", (("given_rows j cross join ", ""), ("server_now", "null")))
 # In SQLite, `cross join … on` fixes the join order. PostgreSQL does not accept that syntax, but its
 # connections are configured so that a plain `join` keeps the written order.
-POSTGRES = Dialect("postgres", "$", (("cross join", "join"),))
+POSTGRES = Dialect(
+    "postgres",
+    "$",
+    (("cross join", "join"), ("server_now", "nullif(current_setting('tessera.now', true), '')::bigint")),
+)
 # D1 is SQLite behind a JSON API. Multi-row writes receive their rows, `given_rows`, as one JSON array.
-D1 = Dialect("d1", "?", (("given_rows", "json_each(?)"),))
+D1 = Dialect("d1", "?", (("given_rows", "json_each(?)"), ("server_now", "null")))
 
 
 class Statement(Struct, frozen=True):

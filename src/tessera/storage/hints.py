@@ -92,6 +92,13 @@ class Hints(Struct, frozen=True):
     skip_checks: frozenset[str] = frozenset()
     # PostgreSQL: result types that mean "nothing found". The operation is retried if it skipped locked tasks.
     empty_results: tuple[type, ...] = ()
+    # PostgreSQL: by operation name, a function that returns True if a request may run on cached rows. Such a
+    # request must use the time only to stamp rows, and to check the `expires_at` of rows that it reads.
+    optimistic: Mapping[str, Callable[[Any], bool]] = {}
+    # PostgreSQL: the writes that such a request may make. They stamp rows with `server_now`.
+    optimistic_writes: frozenset[str] = frozenset()
+    # PostgreSQL: queries that such a request may skip, because a unique index then rejects its insert.
+    assumed_empty: frozenset[str] = frozenset()
 
     # D1: by row type, the columns that suffice to detect a change. Default: all integer and text columns.
     version_columns: Mapping[type[Row], tuple[str, ...]] = {}
@@ -104,6 +111,11 @@ class Hints(Struct, frozen=True):
     # D1: by request type, a function that returns the request without its optional part, to retry after a
     # conflict.
     after_conflict: Mapping[type, Callable[[Any], Any]] = {}
+
+    def is_optimistic(self, job: Job) -> bool:
+        """Return True if the job may run on cached rows."""
+        accepts = self.optimistic.get(name_of(job.verb))
+        return accepts is not None and accepts(job.args[-1])
 
     def reads_of(self, planner: Planner, operation: Verb, args: Iterable[tuple[Any, ...]]) -> Iterator[Read]:
         """Yield the reads that an operation is likely to make. `args` has one argument tuple per call."""

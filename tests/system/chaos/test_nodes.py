@@ -15,9 +15,9 @@ from tessera.core.errors import Unauthorized, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
 from tessera.queue.models import Lease, Receipt
-from tessera.storage.postgres.connection import ENGINE
 from tessera.testing_postgres import database
 from tests.service.running import BackgroundCall
+from tests.storage.verified_store import LOCK_LOG
 from tests.system.chaos.faults import TERMINATE_BACKENDS
 from tests.system.chaos.nodes import Node
 from tests.system.race.concurrency import run_concurrently, run_in_threads
@@ -217,10 +217,9 @@ def test_n12_postgres_a_silent_node_loses_its_locks(nodes: list[Tessera], shared
     task_id = nodes[0].enqueue(queue="silent", kind="k", brief={})
     lease = nodes[0].claim("silent", "w")
     assert lease is not None
-    lock_log = ENGINE["lock_log"].text
     with psycopg.connect(shared, application_name="tessera", autocommit=True) as silent:
         silent.pgconn.enter_pipeline_mode()
-        for statement in ("begin", f"update tasks set priority = 1 where task_id = '{task_id}'", lock_log):
+        for statement in ("begin", f"update tasks set priority = 1 where task_id = '{task_id}'", LOCK_LOG):
             silent.pgconn.send_query_params(statement.encode(), None)
         silent.pgconn.send_flush_request()
         silent.pgconn.flush()

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from tessera.core.limits import CACHED_ROWS_MAX, ROWS_SENT_AHEAD
-from tessera.storage.catalogue import row_binder
 from tessera.storage.hints import Read
+from tessera.storage.postgres import leased_tasks
 from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.database import Database
@@ -29,7 +29,7 @@ class Batching:
         self.wrote = False
         self.invalidates_caches = False  # the commit must invalidate every node's cache
         self.passed_over = False  # a claim found only tasks that others have locked
-        self.writes: list[PendingResult] = []  # their row counts are checked before the commit
+        self.tasks: dict[str, Any] = {}  # for `LeasedTasks`; None if the new version is unknown
         self.locked: set[int] = set()  # serials of the locked tasks
         self.locks: set[LockKey] = set()  # other locks, by statement and parameters
         self.missing = MissingLocks(stop_early=True)  # for the current run
@@ -61,26 +61,32 @@ class Batching:
         if statement.as_rows:
             self._write_rows(statement, [tuple(params[param] for param in statement.params)])
             return
-        self.writes.append(self.enqueue(statement, statement.bind(params)))
+        self.enqueue(statement.checked, statement.bind(params))
         self._forget(name)
 
     def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
         """Buffer a write for each of `rows`. If `must_change` is True, each write must change a row."""
         statement = self.database.prepared[name]
-        values = row_binder(statement.params)
+        if name in leased_tasks.LEASING:
+            self.tasks.update({row.task_id: row for row in rows})
+        elif name == "save_task":
+            self.tasks.update({row.task_id: None for row in rows})
         if statement.as_rows:
-            self._write_rows(statement, [values(row) for row in rows])
+            self._write_rows(statement, list(map(statement.values_of, rows)))
             return
         for row in rows:
-            queued = self.enqueue(statement, values(row))
-            if must_change:
-                self.writes.append(queued)
+            self.enqueue(statement.checked if must_change else statement, statement.values_of(row))
         self._forget(name)
 
     def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
         assert self.pipeline is not None
         return self.pipeline.enqueue(statement, params)
+
+    def enqueue_named(self, name: str, /, **params: object) -> PendingResult:
+        """Queue a statement by name."""
+        statement = self.database.prepared[name]
+        return self.enqueue(statement, statement.bind(params))
 
     def flush(self) -> None:
         """Send the queued statements and wait for their results."""
@@ -108,7 +114,16 @@ class Batching:
             self.passed_over = self.passed_over or (statement.name in hints.skip_checks and rows[0].value > 0)
         if rows and isinstance(rows[0], hints.locked_rows):
             self._check(statement.name, rows)
+        if rows and statement.name == leased_tasks.QUERY:
+            self.tasks[rows[0].task_id] = rows[0]
         return rows
+
+    def prefetch(self, reads: Sequence[Read]) -> None:
+        """Send `reads` after the queued statements, and cache their results."""
+        queued = {read: self.enqueue(self.prepared(read.name), read.values) for read in dict.fromkeys(reads)}
+        self.flush()
+        for read, result in queued.items():
+            self.cache_read(read, result.rows)
 
     def cache_read(self, read: Read, rows: list[Any]) -> None:
         """Cache `rows` as the result of the query `read`, until the next write or lock.
@@ -170,4 +185,6 @@ class Batching:
 
     def recall(self, name: str, /, **params: object) -> Any:
         """Return the row cached for the named statement and these parameters, or None."""
+        if name == leased_tasks.QUERY:
+            return self.database.leased.get(params["task_id"])
         return self.cache.get(name, {}).get(self.prepared(name).bind(params))

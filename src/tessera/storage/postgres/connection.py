@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from functools import cached_property
 from typing import Any, Final, cast
 
 import msgspec
@@ -340,7 +341,7 @@ def is_lost(connection: Connection, error: BaseException) -> bool:
     return connection.closed or (isinstance(error, psycopg.OperationalError) and not error.sqlstate)
 
 
-# A multi-row statement raises `DivisionByZero` if it did not change every row.
+# A statement raises `DivisionByZero` if the rows are not as the transaction expects.
 _CONFLICTS = (
     errors.SerializationFailure,
     errors.DeadlockDetected,
@@ -402,10 +403,10 @@ Execute = Callable[[str, Any], "psycopg.Cursor[tuple[Any, ...]]"]
 class Prepared:
     """A statement with its parameter binding and row type. It is not tied to a connection."""
 
-    __slots__ = ("as_rows", "bind", "columns", "lock", "make", "name", "params", "row", "text", "until")
-
     def __init__(self, statement: Statement) -> None:
+        self._statement = statement
         self.name = statement.name
+        self.values_of = catalogue.row_binder(statement.params)
         self.text = statement.text
         self.params = statement.params
         self.bind = statement.bind
@@ -416,6 +417,12 @@ class Prepared:
         self.as_rows = statement.as_rows
         locks = statement.locks
         self.lock = None if locks is None else Prepared(replace(locks, name=f"lock_{locks.name}"))
+
+    @cached_property
+    def checked(self) -> Prepared:
+        """A version of this write that fails if it changes no row, so that a commit can be sent with it."""
+        text = f"with changed as ({self.text} returning 1) select 1 / count(*) from changed"  # noqa: S608
+        return Prepared(replace(self._statement, name=f"checked_{self.name}", text=text))
 
     def one(self, execute: Execute, params: dict[str, object]) -> Any:
         row = execute(self.text, self.bind(params)).fetchone()

@@ -14,6 +14,7 @@ from tessera.storage import catalogue, hints
 from tessera.storage.catalogue import Statement
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import CommitSummary
+from tessera.storage.postgres import leased_tasks
 from tessera.storage.postgres.connection import ENGINE, Connection, Prepared, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.durability import Disk
@@ -55,6 +56,7 @@ class Database:
         self.hints = hints.load("POSTGRES")
         statements = _statements()
         self.prepared = {name: Prepared(parsed) for name, parsed in {**statements, **ENGINE}.items()}
+        self.leased = leased_tasks.LeasedTasks(self.prepared[leased_tasks.QUERY])
         self.forgets: dict[str, list[str]] = {}  # statement -> the cached statements that it invalidates
         for name, statement in statements.items():
             for writer in statement.remembered_until:

@@ -41,7 +41,7 @@ class Disk:
         self._closing = closing
         self._reached, self._reach = Prepared(ENGINE["reached"]), Prepared(ENGINE["reach_disk"])
         self._safe = 0  # the WAL is durable up to this position
-        self._safe_marks: int | None = None  # hash of the commit markers at the last durable write
+        self._safe_version: str | None = None  # the store's version at the last durable write
         self.is_waiting = False  # a synchronous standby failed to confirm the last commit
         self._confirms_unseen = False  # commits are confirmed although no standby is visible
 
@@ -65,8 +65,8 @@ class Disk:
         already returned. With synchronous replication, a standby must also confirm the data. Raises
         `UnknownOutcome` if there are unconfirmed writes and no standby responds.
         """
-        marks = wal_position.only().marks
-        is_known = marks is not None and marks == self._safe_marks
+        version = wal_position.only().version
+        is_known = version is not None and version == self._safe_version
         if is_known and (opening.unseen or self.is_waiting):
             return
         try:
@@ -97,8 +97,8 @@ class Disk:
     def _is_safe_to(self, reached: Reached) -> None:
         if reached.written >= self._safe:  # another thread may have recorded a later position
             self._safe = reached.written
-            if reached.marks is not None:
-                self._safe_marks = reached.marks
+            if reached.version is not None:
+                self._safe_version = reached.version
 
     def expects_confirmation(self, opening: Opening) -> bool:
         """Return False if commits need a synchronous standby (replica) that seems to be down.

@@ -27,7 +27,7 @@ class Reached(Row, frozen=True):
 
     written: int
     flushed: int
-    marks: int | None  # hash of the store's commit markers; None if not needed
+    version: str | None  # changes with every write to the store; None if not needed
 
 
 class Server(Row, frozen=True):

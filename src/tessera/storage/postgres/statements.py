@@ -9,6 +9,7 @@ client then freezes, the server's idle-transaction timeout frees the client's lo
 
 from __future__ import annotations
 
+import select
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -34,12 +35,12 @@ _CONFIGURE = Prepared(ENGINE["configure"])
 class PendingResult:
     """A queued statement. Its result is available after the next `flush`."""
 
-    __slots__ = ("changed", "rows", "statement")
+    __slots__ = ("is_skipped", "rows", "statement")
 
     def __init__(self, statement: Prepared) -> None:
         self.statement = statement
         self.rows: list[Any] = []
-        self.changed = 0  # the number of rows affected
+        self.is_skipped = False  # an earlier statement failed
 
     def only(self) -> Any:
         """Return the only row."""
@@ -55,12 +56,19 @@ class Pipeline:
         self._pg = connection.pgconn
         self._pg.enter_pipeline_mode()
         self._transformer = Transformer.from_context(connection)
+        self._incoming = select.poll()
+        self._incoming.register(self._pg.socket, select.POLLIN)
         self._prepared: set[str] = set()
         self._commands: deque[Callable[[], None]] = deque()
         # Pending results, and the names of statements that are being prepared.
         self._expected: list[PendingResult | str] = []
         self._sent = 0  # how many of these have been sent
         self._is_configured = False  # in a pool: the next statement's transaction has its settings
+
+    @property
+    def is_quiet(self) -> bool:
+        """False if the server has sent something unasked, as it does when it ends the session."""
+        return not self._incoming.poll(0)
 
     def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
@@ -161,14 +169,16 @@ class Pipeline:
         self, entry: PendingResult | str, result: PGresult, error: Exception | None
     ) -> Exception | None:
         if result.status not in _GOOD:
-            self._prepared.discard(entry if isinstance(entry, str) else "")
+            if isinstance(entry, str):
+                self._prepared.discard(entry)
+            else:  # without an SQLSTATE, the error is libpq's, and the server may have continued
+                entry.is_skipped = isinstance(error, psycopg.Error) and error.sqlstate is not None
             if error is None and result.status == ExecStatus.FATAL_ERROR:
                 error = error_from_result(result, encoding="utf-8")
-        elif isinstance(entry, PendingResult):
-            entry.changed = result.command_tuples or 0
-            if result.ntuples and result.nfields != (entry.statement.columns or result.nfields):
+        elif isinstance(entry, PendingResult) and entry.statement.columns and result.ntuples:
+            if result.nfields != entry.statement.columns:
                 error = error or Unavailable(UPGRADED, definite=True, permanent=True)
-            elif result.ntuples:
+            else:
                 self._transformer.set_pgresult(result)
                 entry.rows = self._transformer.load_rows(0, result.ntuples, entry.statement.make)
         return error

@@ -44,6 +44,26 @@ select coalesce(:scripted::bigint, (extract(epoch from clock_timestamp()) * 1000
   case when current_setting('synchronous_standby_names') = '' then 0::bigint
   else (not exists (select from pg_stat_get_wal_senders()))::int::bigint end as unseen;
 
+-- name: check_opening
+-- row: Scalar
+-- Choose the timestamp of an optimistic transaction, which later statements read as `server_now`. Fail if the clock
+-- has gone back, the deadline has passed or the synchronous standby has disconnected.
+select set_config('tessera.now', clock.now::text, true)::bigint / (clock.now < :deadline::bigint
+  and clock.now >= greatest(:not_before::bigint, (select at from events order by seq desc limit 1),
+                            (select value from meta where name = 'last_instant'))
+  and (:unseen::bigint = 1 or current_setting('synchronous_standby_names') = ''
+       or exists (select from pg_stat_get_wal_senders())))::int as value
+from (select coalesce(:scripted::bigint, (extract(epoch from clock_timestamp()) * 1000000)::bigint) as now offset 0) clock;
+
+-- name: check_leases
+-- Lock tasks, oldest first. Fail unless each is unchanged, and its lease lasts at least as long as assumed.
+select 1 / (count(*) = cardinality(:serial::bigint[]))::int from (
+  select from unnest(:serial::bigint[], :revision::bigint[], :fencing_token::bigint[], :claimed_at::bigint[], :expires_at::bigint[])
+    v (serial, revision, fencing_token, claimed_at, expires_at)
+    join tasks t on t.serial = v.serial join leases h on h.serial = v.serial
+  where t.revision = v.revision and t.fencing_token = v.fencing_token and h.claimed_at = v.claimed_at and h.expires_at >= v.expires_at
+  order by t.serial for no key update of t) unchanged;
+
 -- name: lock_tasks
 -- row: Scalar
 -- Lock tasks by id and by serial, oldest first. For tasks that may end (`ending` is 1), also lock their
@@ -94,7 +114,7 @@ select pg_advisory_xact_lock(1413829459, 9)::text as value;
 
 -- name: keep_instant
 -- Store the timestamp of a transaction that writes no event.
-insert into meta (name, value) values ('last_instant', :at)
+insert into meta (name, value) values ('last_instant', coalesce(server_now, :at))
 on conflict (name) do update set value = greatest(meta.value, excluded.value);
 
 -- name: bump_generation
@@ -102,30 +122,36 @@ on conflict (name) do update set value = greatest(meta.value, excluded.value);
 update generation set generation = generation + 1;
 
 -- name: leave_mark
--- row: Text
--- Replace this writer's commit marker, which proves the commit if its response is lost. Also turn off the
--- statement timeout and synchronous commit for the commit. `reach_disk` syncs later, when no locks are held.
-with gone as (delete from marks where writer = :writer and number = :number - 1)
-insert into marks (writer, number, at) values (:writer, :number, :at)
-returning set_config('statement_timeout', '0', true) || set_config('synchronous_commit', 'off', true) as value;
+-- Replace this writer's commit marker, which proves the commit if its response is lost, and prepare the commit:
+--   1. Fail if the caches' `generation` is given and has changed.
+--   2. Turn off the statement timeout and synchronous commit. `reach_disk` syncs later, when no locks are held.
+--   3. Notify the store's listeners, if there is news.
+--   4. Lock the event log, if there are events, so that they become visible in sequence order.
+with gone as (delete from marks where writer = :writer and number = :previous)
+insert into marks (writer, number, at) values (:writer, :number, coalesce(server_now, :at))
+returning 1 / (:generation::bigint is null or :generation = (select generation from generation))::int,
+  set_config('statement_timeout', '0', true), set_config('synchronous_commit', 'off', true),
+  case when :news::text is not null then pg_notify(:channel, :news) end,
+  case when :events::bigint > 0 then pg_advisory_xact_lock(1413829459, 2) end;
 
 -- name: reach_disk
 -- row: Reached
 -- An empty synchronous transaction. Once it commits, all earlier commits are on disk and on the synchronous
 -- standbys. Returns the WAL position that it covers.
 select (pg_logical_emit_message(true, 'tessera', '') - '0/0')::bigint as written, 0::bigint as flushed,
-  (select coalesce(bit_xor(hashtextextended(writer, number)), 0) from marks) as marks;
+  concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant')) as version;
 
 -- name: reached
 -- row: Reached
 -- The written and flushed WAL positions. With a synchronous standby, a local flush is not enough, so
--- `flushed` is 0. The hash of the commit markers then shows whether the store changed, since the WAL advances
--- regardless.
+-- `flushed` is 0. `version` then shows whether the store changed, since the WAL advances regardless: every
+-- write appends an event or rewrites `last_instant`.
 select (pg_current_wal_insert_lsn() - '0/0')::bigint as written,
   case when current_setting('synchronous_standby_names') = ''
   then (pg_current_wal_flush_lsn() - '0/0')::bigint else 0 end as flushed,
   case when current_setting('synchronous_standby_names') <> ''
-  then (select coalesce(bit_xor(hashtextextended(writer, number)), 0) from marks) end as marks;
+  then concat((select xmin from events order by seq desc limit 1), ' ', (select xmin from meta where name = 'last_instant'))
+  end as version;
 
 -- name: end_wait
 -- row: Text
@@ -149,11 +175,6 @@ delete from marks where writer = :writer returning set_config('synchronous_commi
 -- Remove the commit markers that crashed writers left more than a day ago.
 delete from marks where abs(at) < (extract(epoch from clock_timestamp()) * 1000000)::bigint - 86400000000
 returning set_config('synchronous_commit', 'local', true) as value;
-
--- name: lock_log
--- row: Text
--- Lock the event log until this transaction ends, so that events become visible in sequence order.
-select pg_advisory_xact_lock(1413829459, 2)::text as value;
 
 -- name: try_lock_move
 -- row: Scalar
@@ -181,11 +202,6 @@ where a.datname = current_database() and a.usename = current_user
   and clock_timestamp() - a.state_change > make_interval(secs => :seconds::bigint)
   and (a.application_name = 'tessera' or a.pid in (
     select l.pid from pg_locks l where l.locktype = 'advisory' and l.classid = 1413829459 and l.objid = 5 and l.granted));
-
--- name: notify
--- row: Text
--- Notify the store's listeners when the transaction commits.
-select pg_notify(:channel, :news)::text as value;
 
 -- name: configure
 -- row: Text

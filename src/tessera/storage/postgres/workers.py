@@ -68,15 +68,22 @@ class WorkerPool:
             now = self._database.runtime.elapsed_us()
             job.until = now + DATABASE_WAIT_SECONDS_MAX * SECOND_US
             self._queue.append(job)
-            if self._has_standby:
-                if job.is_large or len(self._queue) == POSTGRES_BACKLOG_THRESHOLD:
-                    self._many.notify()
-            elif self._idle:
-                self._changed.notify()
-            elif len(self._threads) < POOL_THREADS_MAX and (not self._threads or now >= self._full_until):
-                name = f"tessera-{self._name}-{len(self._threads)}"
-                self._threads.append(threading.Thread(target=self._work, name=name, daemon=True))
-                self._threads[-1].start()
+            if self._has_standby and (job.is_large or len(self._queue) == POSTGRES_BACKLOG_THRESHOLD):
+                self._many.notify()
+            self._call_thread()
+
+    def _call_thread(self) -> None:
+        """Wake or start a thread, unless one is watching the queue already."""
+        if self._has_standby or self._closed:
+            return
+        if self._idle:
+            self._changed.notify()
+        elif len(self._threads) < POOL_THREADS_MAX and (
+            not self._threads or self._database.runtime.elapsed_us() >= self._full_until
+        ):
+            name = f"tessera-{self._name}-{len(self._threads)}"
+            self._threads.append(threading.Thread(target=self._work, name=name, daemon=True))
+            self._threads[-1].start()
 
     def close(self) -> None:
         """Finish the queued jobs, then stop the threads."""
@@ -167,8 +174,14 @@ class WorkerPool:
             self._working += 1
             self._turn += 1
             jobs = [self._queue.popleft()]
+            others: list[Job] = []  # one job that reads would cost every optimistic job a round trip
+            is_optimistic = self._database.hints.is_optimistic
             while self._queue and len(jobs) < POSTGRES_BATCH_MAX and not jobs[-1].is_large:
-                jobs.append(self._queue.popleft())
+                job = self._queue.popleft()
+                (jobs if is_optimistic(job) == is_optimistic(jobs[0]) else others).append(job)
+            if others:
+                self._queue.extendleft(reversed(others))
+                self._call_thread()
             return jobs
 
     def _has_room(self) -> bool:

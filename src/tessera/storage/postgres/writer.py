@@ -7,8 +7,8 @@ too and reruns the operation.
 Writes are buffered and sent along with a later read or the commit. A write that changes no row has conflicted
 with another transaction, and causes a rollback.
 
-Task counts, events and a row that records the commit are written last, so that contended locks are held only
-briefly.
+Task counts, events and a row that records the commit are sent with the commit, so that no shared row stays
+locked for a round trip.
 
 Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 """
@@ -28,6 +28,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import (
     CLOSING_DISK_SECONDS_MAX,
     IDLE_WRITE_SECONDS_MAX,
+    OPTIMISTIC_PAUSE_TRANSACTIONS,
     OVERDUE_ROUNDS_MAX,
     RELOCKS_MAX,
     SECOND_US,
@@ -44,6 +45,7 @@ from tessera.storage.postgres.connection import Lost, conflict_of, give_up_after
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.missing_locks import MissingLocks
 from tessera.storage.postgres.notifications import encoded
+from tessera.storage.postgres.optimistic import OptimisticTransaction
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import PendingResult, Pipeline
 from tessera.storage.postgres.transaction import PostgresTransaction
@@ -61,6 +63,8 @@ class Writer(Batching):
         self._name = ""  # identifies this connection in commit markers
         self._number = 0  # the number of the last commit marker
         self._generation = -1
+        self._marked = 0  # the number of the last marker that was committed
+        self._pause = 0  # how many more transactions must not be optimistic
         self._opening = Opening(0, 0, 0, 0)  # read at the start of the open transaction
         self._transaction = PostgresTransaction(self, self.pending)
 
@@ -71,13 +75,8 @@ class Writer(Batching):
         committed and the jobs can be retried. Raises `UnknownOutcome` if the commit may have succeeded.
         """
         try:
-            self._execute(jobs)
-            if self._has_written() and not self.database.disk.expects_confirmation(self._opening):
-                if self._rollback():
-                    raise Lost
-                self.database.disk.confirm(self._require_pipeline(), self._seconds_left(jobs))
-                self._execute(jobs)
-            self._commit()
+            if not self._run_optimistically(jobs):
+                self._run_with_locks(jobs)
         except BaseException as error:
             lost = self._rollback()
             if lost:
@@ -99,7 +98,8 @@ class Writer(Batching):
         if self.pipeline is None:
             connection, session = self.database.connect()
             self.pipeline = Pipeline(connection)
-            self._name, self._number, self._generation = session.name, 0, -1
+            self._name, self._number, self._marked, self._generation = session.name, 0, 0, -1
+            self.cache.clear()
 
     def close(self) -> None:
         """Delete this connection's commit-tracking rows from the database, then close the connection."""
@@ -112,6 +112,44 @@ class Writer(Batching):
             except psycopg.Error:
                 log.debug("could not remove a commit marker", exc_info=True)
             pipeline.connection.close()
+
+    def _run_optimistically(self, jobs: list[Job]) -> bool:
+        """Try to run and commit the jobs in one round trip. Return False if nothing was committed."""
+        database = self.database
+        if not (self.pipeline and all(map(database.hints.is_optimistic, jobs))):
+            return False
+        self._pause -= 1
+        # A commit that is sent to a stopped server has an unknown outcome, whereas a read simply fails.
+        if self._pause >= 0 or not (
+            self.pipeline.is_quiet and database.disk.expects_confirmation(self._opening)
+        ):
+            return False
+        tx = OptimisticTransaction(self, self.pending)
+        if not tx.run(jobs):
+            self._clear()
+            return False
+        self.now = tx.now
+        self.enqueue(self.prepared("begin"))
+        opening = tx.enqueue(self._opening)
+        try:
+            self._commit(self._generation)
+        except (psycopg.errors.DivisionByZero, psycopg.errors.UniqueViolation):
+            self._pause = OPTIMISTIC_PAUSE_TRANSACTIONS
+            if self._rollback():
+                raise Lost from None
+            return False
+        if opening.rows:  # unless the response was lost
+            database.clock.instant(opening.only().value, 0)
+        return True
+
+    def _run_with_locks(self, jobs: list[Job]) -> None:
+        self._execute(jobs)
+        if self._has_written() and not self.database.disk.expects_confirmation(self._opening):
+            if self._rollback():
+                raise Lost
+            self.database.disk.confirm(self._require_pipeline(), self._seconds_left(jobs))
+            self._execute(jobs)
+        self._commit()
 
     def _execute(self, jobs: list[Job]) -> None:
         """Begin a transaction and run the jobs in it, without committing."""
@@ -137,11 +175,11 @@ class Writer(Batching):
                 add_locks(locks, name_of(job.verb), job.args[-1])
         locking = []
         if locks.requeues:
-            self._enqueue_named("lock_requeues")
+            self.enqueue_named("lock_requeues")
         if locks.claim_keys:
-            self._enqueue_named("lock_claim_keys", keys=json_text(sorted(locks.claim_keys)))
+            self.enqueue_named("lock_claim_keys", keys=json_text(sorted(locks.claim_keys)))
         if locks.families:
-            locking.append(self._enqueue_named("lock_families", task_ids=json_text(sorted(locks.families))))
+            locking.append(self.enqueue_named("lock_families", task_ids=json_text(sorted(locks.families))))
         if locks.tasks:
             locking.append(self._lock_tasks(sorted(locks.tasks), locks.ending, []))
         self._read_clock(locking, reads=list(hints.reads_of_jobs(self, jobs)))
@@ -169,13 +207,9 @@ class Writer(Batching):
 
     def _lock_tasks(self, task_ids: list[str], ending: set[str], serials: list[int]) -> PendingResult:
         named = arrays_of([(task_id, task_id in ending) for task_id in task_ids] or [(None, None)])
-        return self._enqueue_named(
+        return self.enqueue_named(
             "lock_tasks", task_ids=named[0], ending=named[1], serials=json_text(serials)
         )
-
-    def _enqueue_named(self, name: str, **params: object) -> PendingResult:
-        statement = self.prepared(name)
-        return self.enqueue(statement, statement.bind(params))
 
     def _read_clock(
         self, locking: Sequence[PendingResult], not_before: int = 0, reads: Sequence[Read] = ()
@@ -185,11 +219,8 @@ class Writer(Batching):
         `locking` holds lock statements that are already queued. They run first, so the clock is read only
         once the locks are held.
         """
-        queued = self._enqueue_named("opening", scripted=self.database.clock.scripted())
-        prefetched = [(read, self.enqueue(self.prepared(read.name), read.values)) for read in reads]
-        self.flush()
-        for read, result in prefetched:
-            self.cache_read(read, result.rows)
+        queued = self.enqueue_named("opening", scripted=self.database.clock.scripted())
+        self.prefetch(reads)
         for lock in locking:
             self.locked.update(row.value for row in lock.rows)
         self._opening = opening = queued.only()
@@ -206,6 +237,10 @@ class Writer(Batching):
         returns `AGAIN`: commit, then call it again.
         """
         tx = self._transaction
+        if self.wrote and not self.seen:  # an earlier operation's writes have discarded what was prefetched
+            calls = [args] if args is job.args else args[0]
+            if reads := list(self.database.hints.reads_of(self, job.verb, calls)):
+                self.prefetch(reads)
         backlog, job.backlog = job.backlog, None
         tx.passed_over = set() if backlog is None else backlog.passed_over
         for _ in range(OVERDUE_ROUNDS_MAX):
@@ -246,49 +281,48 @@ class Writer(Batching):
             self._relock(missing)
         raise LostRace("locks")
 
-    def _commit(self) -> None:
-        """Write the buffered task counts and events, then commit the transaction.
-
-        Raises `LostRace` if a buffered write changed no row, which means that another transaction got there
-        first.
-        """
-        events = self.pending.events
-        wrote = self._has_written()
-        if wrote:
-            news = self.pending.news(self._queue_name)
-            self._finish_writes()
+    def _commit(self, generation: int | None = None) -> None:
+        """Send the buffered writes and commit. Fail if the caches' `generation` is given and out of date."""
+        if wrote := self._has_written():
+            self._finish_writes(generation)
         self.runtime.reach("commit.before")
-        if wrote:
-            if events:
-                self.enqueue(self.prepared("lock_log"))
-                self.enqueue(self.prepared("append_event"), arrays_of(events))
-            if (text := encoded(news, self.database.node)) is not None:
-                self.enqueue(self.prepared("notify"), (self.database.channel, text))
-            if self.database.watch is not None:
-                self.pending.after.append(partial(self.database.watch, news))
         self._end(wrote)
+        self._marked = self._number if wrote else self._marked
         self.pending.committed()
+        self.database.leased.update(self.tasks)
         self.runtime.reach("commit.written")
         self._clear()
 
     def _queue_name(self, queue: int) -> str:
         return self.one("queue_numbered", {"queue": queue}).name
 
-    def _finish_writes(self) -> None:
+    def _finish_writes(self, generation: int | None) -> None:
+        """Queue the writes to the rows that all transactions share."""
+        database, events = self.database, self.pending.events
+        news = self.pending.news(self._queue_name)
         for queue, changes in sorted(self.pending.counts.items()):
             if any(changes):
-                self._enqueue_named("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
+                self.enqueue_named("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
         if self.invalidates_caches:
             self.enqueue(self.prepared("bump_generation"))
-        if not self.pending.events:
-            self._enqueue_named("keep_instant", at=self.now)
         self._number += 1
-        self._enqueue_named("leave_mark", writer=self._name, number=self._number, at=self.now)
-        if self.writes:
-            self.flush()
-        for write in self.writes:
-            if write.changed == 0:
-                raise LostRace(write.statement.name)
+        self.enqueue_named(
+            "leave_mark",
+            writer=self._name,
+            number=self._number,
+            previous=self._marked,
+            at=self.now,
+            generation=generation,
+            news=encoded(news, database.node),
+            channel=database.channel,
+            events=len(events),
+        )
+        if events:
+            self.enqueue(self.prepared("append_event"), arrays_of(events))
+        else:
+            self.enqueue_named("keep_instant", at=self.now)
+        if database.watch is not None:
+            self.pending.after.append(partial(database.watch, news))
 
     def _end(self, wrote: bool) -> None:
         """Commit, and wait until the transaction's result is durable.
@@ -299,7 +333,7 @@ class Writer(Batching):
         assert self.pipeline is not None
         disk = self.database.disk
         wal_position = None if wrote else disk.query_position(self.pipeline)
-        self.enqueue(self.prepared("commit"))
+        commit = self.enqueue(self.prepared("commit"))
         try:
             if wal_position is not None:
                 self.flush()
@@ -311,16 +345,17 @@ class Writer(Batching):
                     disk.await_durable(self.pipeline, wal_position, self._opening)
                 self.database.counted.synced(self.runtime.elapsed_us() - since)
         except psycopg.Error as error:
-            if not (wrote and is_lost(self.pipeline.connection, error)):
+            if commit.is_skipped or not (wrote and is_lost(self.pipeline.connection, error)):
                 raise
             self._drop()
             if not committed(self.database, self._name, self._number):
                 raise LostRace("commit") from error
 
     def _rollback(self) -> bool:
-        """Roll back the open transaction and clear the caches. Return True if the connection was lost."""
+        """Roll back the open transaction. Return True if the connection was lost."""
+        if self.invalidates_caches:  # they may hold uncommitted rows
+            self.cache.clear()
         self._clear()
-        self.cache.clear()
         pipeline = self.pipeline
         if pipeline is None:
             return False
@@ -363,6 +398,6 @@ class Writer(Batching):
             pipeline.connection.close()
 
     def _clear(self) -> None:
-        for learned in (self.pending, self.locked, self.locks, self.seen, self.writes):
+        for learned in (self.pending, self.locked, self.locks, self.seen, self.tasks):
             learned.clear()
         self.invalidates_caches = self.wrote = False
