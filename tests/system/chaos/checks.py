@@ -31,6 +31,7 @@ def assert_consistent(deployment: Deployment) -> None:
         _check_tasks_done(store, deployment)
         _check_unique_leases(deployment)
         _check_receipts(store, deployment)
+        _check_steps(store, deployment)
         _check_batching(deployment)
         _check_event_reader(store, deployment)
         _check_tallies(store, deployment)
@@ -50,6 +51,14 @@ def _check_tasks_done(store: Tessera, deployment: Deployment) -> None:
     assert len(set(deployment.enqueued)) == len(deployment.enqueued)
     ends = Counter(store.task(task_id).state for task_id in deployment.enqueued)
     assert ends == {"done": len(deployment.enqueued)}
+
+
+def _check_steps(store: Tessera, deployment: Deployment) -> None:
+    """Check that every acknowledged step is stored."""
+    steps = [step for responses in deployment.journal_entries("step") for step in responses]
+    assert steps
+    for task_id, key in steps:
+        assert key in [step.key for step in store.steps(task_id).steps]
 
 
 def _check_unique_leases(deployment: Deployment) -> None:

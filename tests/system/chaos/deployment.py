@@ -78,14 +78,15 @@ class Deployment:
             self.key = opened.issue_key(name="storm", scopes=["admin", "store"]).key
         (directory / "key").write_text(self.key)
 
-    def open(self, nodes: int, workers: int) -> None:
+    def open(self, nodes: int, workers: int, older: Node | None) -> None:
         """Start the nodes, the workers, the producer and the event reader."""
         for number in range(nodes):
             self.nodes.append(Node(f"node-{number}", self.store, self._directory))
         for _ in range(workers):
             self.add_worker()
         urls = [node.url for node in self.nodes]
-        self._producer, self._reader = FailoverClient(urls, self.key), FailoverClient(urls, self.key, first=1)
+        self._producer = FailoverClient(urls, self.key)
+        self._reader = FailoverClient([older.url] if older else urls, self.key, first=1)
         self._background = [BackgroundLoop(self._produce), BackgroundLoop(self._follow)]
 
     def add_worker(self) -> None:
@@ -162,7 +163,9 @@ class Deployment:
             time.sleep(0.1)
             return
         specs = [self._spec() for _ in range(READY_STEP)]
-        self.enqueued += self._producer.call(lambda node: node.enqueue_batch(specs))
+        self.enqueued += self._producer.call(lambda node: node.enqueue_batch(specs[::2]))
+        for spec in specs[1::2]:
+            self.enqueued.append(self._producer.call(lambda node, spec=spec: node.enqueue(**spec)))
 
     def _spec(self) -> dict[str, object]:
         plan, task_id = self._rng.choice(PLANS), f"task-{next(self._names)}"
@@ -187,12 +190,17 @@ class Deployment:
 
 @contextmanager
 def running_deployment(
-    store: str, directory: Path, nodes: int, workers: int, cluster: Cluster | None = None
+    store: str,
+    directory: Path,
+    nodes: int,
+    workers: int,
+    cluster: Cluster | None = None,
+    older: Node | None = None,
 ) -> Iterator[Deployment]:
-    """Yield a running deployment, and kill all its processes on exit."""
+    """Yield a running deployment, and kill all its processes on exit. `older` serves the event reader."""
     deployment = Deployment(store, directory, cluster)
     try:
-        deployment.open(nodes, workers)
+        deployment.open(nodes, workers, older)
         yield deployment
     finally:
         for worker in deployment.workers:

@@ -23,9 +23,10 @@ def free_port() -> int:
 
 
 class Node:
-    """A `tessera serve` process."""
+    """A `tessera serve` process, optionally of the release that is unpacked in `source`."""
 
-    def __init__(self, name: str, store: str, directory: Path) -> None:
+    def __init__(self, name: str, store: str, directory: Path, source: Path | None = None) -> None:
+        self._env = {"PYTHONPATH": str(source)} if source else {}
         self.name = name
         self.log = directory / f"{name}.log"
         self._store = store
@@ -60,7 +61,7 @@ class Node:
                 stdout=subprocess.PIPE,
                 stderr=log,
                 text=True,
-                env={**env, "TESSERA_REAP_SECONDS": "0.5"},
+                env={**env, **self._env, "TESSERA_REAP_SECONDS": "0.5"},
             )
         assert self._process.stdout is not None
         assert self._process.stdout.readline().startswith("http"), self.log.read_text()

@@ -7,14 +7,21 @@ TESSERA_CHAOS_SEED to repeat the fault order of an earlier run.
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+import tessera
+from tessera.core.errors import Unavailable, VersionConflict
+from tests.support.last_release import released_source
 from tests.system.chaos import faults
 from tests.system.chaos.checks import assert_consistent
 from tests.system.chaos.cluster import cluster
-from tests.system.chaos.deployment import running_deployment
+from tests.system.chaos.deployment import BackgroundLoop, running_deployment
+from tests.system.chaos.failover_client import FailoverClient
+from tests.system.chaos.nodes import Node
+from tests.system.chaos.worker import QUEUE
 
 pytestmark = pytest.mark.slow
 
@@ -46,3 +53,32 @@ def test_n01_postgres_nodes_on_one_database(tmp_path: Path, seed: int) -> None:
         faults.inject(deployment, faults.POSTGRES_FAULTS, rounds, seed)
         deployment.finish()
         assert_consistent(deployment)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_n01_postgres_beside_a_node_of_the_last_release(tmp_path: Path, seed: int) -> None:
+    """N01: a node from before the upgrade writes records and follows the log, and refuses tasks."""
+    with cluster() as (server, dsn):
+        older = Node("older", dsn, tmp_path, released_source(tmp_path))
+        try:
+            with running_deployment(dsn, tmp_path, 2, 4, server, older) as deployment:
+                client, keys = FailoverClient([older.url], deployment.key), []
+
+                def write() -> None:
+                    with suppress(VersionConflict):  # the first try's response was lost
+                        client.call(lambda node: node.put_record("older", f"k{len(keys)}", {}))
+                    keys.append(f"k{len(keys)}")
+
+                writer = BackgroundLoop(write)
+                faults.inject(deployment, faults.POSTGRES_FAULTS, 3 if LONG else 1, seed)
+                writer.stop()
+                client.close()
+                with tessera.open(older.url, key=deployment.key) as old, tessera.open(dsn) as store:
+                    with pytest.raises(Unavailable, match="upgrade and restart"):
+                        old.claim(QUEUE, "w")
+                    assert keys
+                    assert all(store.get_record("older", key) for key in keys)
+                deployment.finish()
+                assert_consistent(deployment)
+        finally:
+            older.kill()

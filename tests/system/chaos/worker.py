@@ -83,6 +83,9 @@ class ChaosWorker:
         if lease.brief["plan"] == "slow":
             for _ in range(3):
                 self._nodes.call(lambda node: node.heartbeat(lease.task_id, lease.fencing_token))
+        step = {"key": f"token-{lease.fencing_token}", "name": "work"}
+        self._nodes.call(lambda node: node.record_steps(lease.task_id, lease.fencing_token, [step]))
+        self._write("step", (lease.task_id, step["key"]))
         self._submit_result(lease, {"by": self._name, "of": [child.output for child in lease.children]})
 
     def _submit_result(self, lease: Lease, output: Any, **options: Any) -> None:

@@ -7,16 +7,14 @@ import re
 import subprocess
 from collections.abc import Iterator
 from importlib import import_module
-from io import BytesIO
 from pathlib import Path
-from zipfile import ZipFile
 
 import griffe
 import pytest
 
 import tessera
+from tests.support.last_release import released_source
 
-LAST_RELEASE = "3f1cb8f7a1d2d0377f2db82141a164bcdf359932"  # 0.3.0
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
@@ -67,13 +65,7 @@ def internal_imports(text: str) -> list[str]:
 
 def test_nothing_public_broke_since_the_last_release(tmp_path: Path) -> None:
     """Every public name of the last release can still be imported, and accepts the same calls."""
-    command = ["git", "archive", "--format=zip", LAST_RELEASE, "src"]
-    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    assert archive.returncode == 0, (
-        f"{archive.stderr.decode()}In a shallow clone, run `git fetch --unshallow`."
-    )
-    ZipFile(BytesIO(archive.stdout)).extractall(tmp_path)
-    released = load_api(tmp_path / "src")
+    released = load_api(released_source(tmp_path))
 
     changes = breaking_changes(released, load_api(ROOT / "src"))
 

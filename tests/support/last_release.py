@@ -1,0 +1,19 @@
+"""The source of the last release, from the repository's history."""
+
+import subprocess
+from io import BytesIO
+from pathlib import Path
+from zipfile import ZipFile
+
+LAST_RELEASE = "3f1cb8f7a1d2d0377f2db82141a164bcdf359932"  # 0.3.0
+
+
+def released_source(directory: Path) -> Path:
+    """Unpack the release in `directory`, and return the directory that contains its package."""
+    command = ["git", "archive", "--format=zip", LAST_RELEASE, "src"]
+    archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=False)
+    assert archive.returncode == 0, (
+        f"{archive.stderr.decode()}In a shallow clone, run `git fetch --unshallow`."
+    )
+    ZipFile(BytesIO(archive.stdout)).extractall(directory)
+    return directory / "src"
