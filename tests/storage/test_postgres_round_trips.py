@@ -27,7 +27,14 @@ from tessera.testing_postgres import Server
 from tests.storage.silent_proxy import SilentProxy
 from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
 
-SHARED_WRITES = {"keep_instant", "change_counts", "leave_mark", "append_event", "charge_budget"}
+SHARED_WRITES = {
+    "keep_instant",
+    "change_counts",
+    "leave_mark",
+    "append_event",
+    "single_append_event",
+    "charge_budget",
+}
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ import pytest
 
 from tessera.storage import catalogue
 from tessera.storage.catalogue import POSTGRES, Statement
+from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.migrate import PLANS, migrate
 from tessera.testing import World
 from tessera.testing_postgres import database
@@ -114,6 +115,19 @@ def test_only_the_recount_scans_a_growing_table(session: psycopg.Connection[Any]
     }
 
     assert walkers == {"recount": ["tasks by no index"]}
+
+
+@pytest.mark.parametrize("name", sorted(name for name, item in STATEMENTS.items() if not item.row))
+def test_a_rewritten_write_uses_the_same_indexes(session: psycopg.Connection[Any], name: str) -> None:
+    """The engine derives a version for one row, or one that checks that a row has changed."""
+    original = Prepared(STATEMENTS[name])
+    derived = original.single if original.as_rows else original.checked
+    before, after = (
+        re.findall(r"'Index Name': '(\w+)'", str(_plan(session, each))) for each in (original, derived)
+    )
+
+    assert sorted(after) == sorted(before)
+    assert not (original.as_rows and "[]" in derived.text)
 
 
 def _plan(session: psycopg.Connection[Any], statement: Statement) -> dict[str, Any]:

@@ -42,13 +42,13 @@ order by m.alert_id, m.channel;
 -- Insert new alerts.
 with changed as (
   insert into alerts (alert_id, about, subject, details, opened_at)
-  select * from unnest(:alert_id::text[], :about::text[], :subject::text[], :details::text[], :opened_at::bigint[]))
+  select * from unnest(:alert_id::text[], :about::text[], :subject::text[], :details::text[], :opened_at::bigint[]) v)
 select 1 as all_of_them;
 
 -- name: add_alert_task
 -- rows: as arrays
 -- Link tasks to alerts.
-with changed as (insert into alert_tasks (alert_id, serial) select * from unnest(:alert_id::text[], :serial::bigint[]))
+with changed as (insert into alert_tasks (alert_id, serial) select * from unnest(:alert_id::text[], :serial::bigint[]) v)
 select 1 as all_of_them;
 
 -- name: change_alert
@@ -76,7 +76,7 @@ select 1 / (count(*) = cardinality(:alert_id::text[]))::int as all_of_them from 
 with changed as (
   insert into alert_messages (alert_id, channel, sends, ends, sent_at, told_at, is_over)
   select * from unnest(:alert_id::text[], :channel::text[], :sends::bigint[], :ends::bigint[], :sent_at::bigint[],
-    :told_at::bigint[], :is_over::bigint[])
+    :told_at::bigint[], :is_over::bigint[]) v
   on conflict (alert_id, channel) do update set sends = excluded.sends, ends = excluded.ends,
     sent_at = excluded.sent_at, told_at = excluded.told_at, is_over = excluded.is_over)
 select 1 as all_of_them;

@@ -11,7 +11,7 @@ from unnest(array(select json_array_elements_text(cast(:serials as json))::bigin
 with changed as (
   insert into transcripts (serial, position, size, attempt, number, used, at, exit_code, kind, label, text)
   select * from unnest(:serial::bigint[], :position::bigint[], :size::bigint[], :attempt::bigint[], :number::bigint[],
-    :used::bigint[], :at::bigint[], :exit_code::bigint[], :kind::text[], :label::text[], :text::text[])
+    :used::bigint[], :at::bigint[], :exit_code::bigint[], :kind::text[], :label::text[], :text::text[]) v
   returning 1)
 select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from changed;
 

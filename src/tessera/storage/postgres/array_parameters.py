@@ -5,11 +5,21 @@ The server parses arrays twice as fast as it parses the same rows in JSON.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import cast
 
 import msgspec
 import psycopg
+
+_UNNEST = re.compile(r"unnest\(((?:\$\d+::\w+\[\],? ?)+)\)( with ordinality)?")
+_CARDINALITY = re.compile(r"cardinality\(\$\d+::\w+\[\]\)")
+
+
+def for_one_row(sql: str) -> str:
+    """Rewrite a multi-row statement to take one row's values, which saves encoding and parsing arrays."""
+    sql = _CARDINALITY.sub("1", sql)
+    return _UNNEST.sub(lambda found: f"(select {found[1].replace('[]', '')}{', 1' if found[2] else ''})", sql)
 
 
 def arrays_of(rows: Sequence[tuple[object, ...]]) -> tuple[str | None, ...]:

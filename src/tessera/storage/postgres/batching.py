@@ -88,6 +88,13 @@ class Batching:
         statement = self.database.prepared[name]
         return self.enqueue(statement, statement.bind(params))
 
+    def enqueue_rows(self, statement: Prepared, rows: Sequence[tuple[object, ...]]) -> None:
+        """Queue a multi-row statement."""
+        if len(rows) == 1:
+            self.enqueue(statement.single, rows[0])
+        else:
+            self.enqueue(statement, arrays_of(rows))
+
     def flush(self) -> None:
         """Send the queued statements and wait for their results."""
         assert self.pipeline is not None
@@ -95,7 +102,7 @@ class Batching:
 
     def _write_rows(self, statement: Prepared, rows: list[tuple[object, ...]]) -> None:
         assert self.pipeline is not None
-        self.enqueue(statement, arrays_of(rows))  # the statement fails unless it changes every row
+        self.enqueue_rows(statement, rows)  # the statement fails unless it changes every row
         if len(rows) >= ROWS_SENT_AHEAD:
             self.pipeline.send()
         self._forget(statement.name)

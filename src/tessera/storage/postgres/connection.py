@@ -37,6 +37,7 @@ from tessera.core.runtime import real_runtime
 from tessera.storage import catalogue
 from tessera.storage.catalogue import Statement
 from tessera.storage.port import LostRace
+from tessera.storage.postgres.array_parameters import for_one_row
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, PLANS
 from tessera.storage.postgres.rows import Session
@@ -423,6 +424,11 @@ class Prepared:
         """A version of this write that fails if it changes no row, so that a commit can be sent with it."""
         text = f"with changed as ({self.text} returning 1) select 1 / count(*) from changed"  # noqa: S608
         return Prepared(replace(self._statement, name=f"checked_{self.name}", text=text))
+
+    @cached_property
+    def single(self) -> Prepared:
+        """A version of this multi-row statement that takes one row's values instead of arrays."""
+        return Prepared(replace(self._statement, name=f"single_{self.name}", text=for_one_row(self.text)))
 
     def one(self, execute: Execute, params: dict[str, object]) -> Any:
         row = execute(self.text, self.bind(params)).fetchone()

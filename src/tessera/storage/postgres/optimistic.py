@@ -18,7 +18,6 @@ from tessera.storage.jobs import Job, run_grouped
 from tessera.storage.pending import Pending, RemoteTransaction
 from tessera.storage.port import Overdue
 from tessera.storage.postgres import leased_tasks
-from tessera.storage.postgres.array_parameters import arrays_of
 from tessera.storage.postgres.batching import Batching
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import PendingResult
@@ -63,7 +62,7 @@ class OptimisticTransaction(RemoteTransaction):
         writer = self._writer
         if self.tasks:
             check = writer.prepared("check_leases")
-            writer.enqueue(check, arrays_of(list(map(check.values_of, self.tasks.values()))))
+            writer.enqueue_rows(check, list(map(check.values_of, self.tasks.values())))
         opening = writer.enqueue_named(
             "check_opening",
             scripted=writer.database.clock.scripted(),

@@ -159,8 +159,10 @@ class Pipeline:
 
     def _results(self, expected: int) -> PQGen[list[list[PGresult]]]:
         """Send the queued commands and return their results, followed by libpq's pipeline sync result."""
-        found: list[list[PGresult]] = yield from generators.pipeline_communicate(self._pg, self._commands)
-        yield from generators.send(self._pg)  # send what did not fit in the socket
+        while self._commands:  # libpq buffers them, so that they need only one system call
+            self._commands.popleft()()
+        yield from generators.send(self._pg)
+        found: list[list[PGresult]] = []
         while len(found) <= expected:
             found.append((yield from generators.fetch_many(self._pg)))
         return found

@@ -318,7 +318,7 @@ class Writer(Batching):
             events=len(events),
         )
         if events:
-            self.enqueue(self.prepared("append_event"), arrays_of(events))
+            self.enqueue_rows(self.prepared("append_event"), events)
         else:
             self.enqueue_named("keep_instant", at=self.now)
         if database.watch is not None:
