@@ -130,6 +130,36 @@ def test_a_rewritten_write_uses_the_same_indexes(session: psycopg.Connection[Any
     assert not (original.as_rows and "[]" in derived.text)
 
 
+def test_a_claim_reads_only_the_head_of_a_backlog_whatever_the_statistics(dsn: str) -> None:
+    """A backlog arrives in a new store, and again after the statistics have seen no ready task."""
+    with psycopg.connect(dsn, autocommit=True) as session:
+        migrate(session, World().runtime())
+        session.execute("alter table tasks set (autovacuum_enabled = false)")
+        for name, value in PLANS.items():
+            session.execute(f"set {name} = {value}".encode())
+        for sizes in ((0, 100, 12_000), (0, 100, 20_000)):
+            for size in sizes:
+                session.execute(
+                    "insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at) "
+                    "select gen_random_uuid(), 1, 1, 0, 0, n, n from generate_series(1, %s) n",
+                    (size,),
+                )
+                for name in (
+                    "next_ready",
+                    "next_ready_in_lanes",
+                    "passed_over_in_lanes",
+                    "ready_in_lane_since",
+                    "promote_tasks",
+                ):
+                    used = set(re.findall(r"'(tasks_[a-z_]+)'", str(_plan(session, STATEMENTS[name]))))
+                    assert used <= {
+                        "tasks_pkey",
+                        f"tasks_ready_in_{'lane' if 'lane' in name else 'queue'}",
+                    }, (name, size)
+            session.execute("update tasks set state = 3")
+            session.execute("vacuum analyze tasks")
+
+
 def _plan(session: psycopg.Connection[Any], statement: Statement) -> dict[str, Any]:
     """Return a statement's generic query plan."""
     sql = statement.text

@@ -430,3 +430,12 @@ select s.* from json_array_elements_text(cast(:resources as json)) j (value) joi
 -- Get the queues that wait for each of `resources` (a JSON array of names).
 select t.* from json_array_elements_text(cast(:resources as json)) j (value) join lateral (
   select * from shared_turns where resource = j.value limit 1) t on true;
+
+-- name: ready_in_lane_since
+-- row: Scalar
+-- Get the time at which a lane's first claimable task without resources became ready, or null. For `between`, see
+-- `next_ready_in_lanes`.
+select (
+  select greatest(not_before, updated_at) from tasks
+  where lane between :lane and :lane and state = 0 and due is null and uses is null
+  order by lane, priority desc, created_at, task_id limit 1) as value;

@@ -333,23 +333,30 @@ order by r.priority desc, r.created_at, r.task_id;
 -- row: ReadyRow
 -- Get the next ready tasks that use no resources, by merging the first tasks of each lane in `lanes`. Considers 100
 -- extra tasks per lane in case other claims have locked the first, and locks tasks one by one until there are enough.
+-- A single lane needs no merge. The session allows only nested loops, which keep the order. With `lane =` instead of
+-- `between`, statistics from an empty queue would make the planner sort the whole backlog from `tasks_in_lane`.
 select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
     null::bigint as expires_at, null::bigint as hard_expires_at
   from (
-    select first.serial, first.priority, first.created_at, first.task_id
-    from json_array_elements_text(cast(:lanes as json)) j (value)
-      join lateral (
-        select serial, priority, created_at, task_id from tasks
-        where lane = j.value::bigint and state = 0 and due is null and uses is null
-        order by priority desc, created_at, task_id limit cast(:limit as bigint) + 100) first on true
-    order by first.priority desc, first.created_at, first.task_id
+    (select serial from tasks
+     where json_array_length(:lanes::json) = 1 and lane between (:lanes::json ->> 0)::bigint and (:lanes::json ->> 0)::bigint
+       and state = 0 and due is null and uses is null
+     order by lane, priority desc, created_at, task_id)
+    union all
+    (select first.serial from json_array_elements_text(:lanes::json) j (value)
+       join lateral (
+         select serial, priority, created_at, task_id from tasks
+         where lane between j.value::bigint and j.value::bigint and state = 0 and due is null and uses is null
+         order by lane, priority desc, created_at, task_id limit cast(:limit as bigint) + 100) first on true
+     where json_array_length(:lanes::json) > 1
+     order by first.priority desc, first.created_at, first.task_id)
   ) c join lateral (
     select * from tasks where serial = c.serial offset 0 for no key update skip locked
   ) t on t.state = 0 and t.due is null
     join lanes l on l.lane = t.lane
-  order by c.priority desc, c.created_at, c.task_id limit :limit
+  limit :limit
 ) r left join briefs b on b.serial = r.serial
 order by r.priority desc, r.created_at, r.task_id;
 
@@ -369,14 +376,14 @@ select count(*) as value from (
 select count(*) as value from (
   select from json_array_elements_text(cast(:lanes as json)) j (value)
     join lateral (
-      select serial from tasks where lane = j.value::bigint and state = 0 and due is null and uses is null
-      order by priority desc, created_at, task_id limit json_array_length(cast(:taken as json)) + 1) r
+      select serial from tasks where lane between j.value::bigint and j.value::bigint and state = 0 and due is null and uses is null
+      order by lane, priority desc, created_at, task_id limit json_array_length(cast(:taken as json)) + 1) r
     on r.serial not in (select json_array_elements_text(cast(:taken as json))::bigint) limit 1) p;
 
 -- name: promote_tasks
--- Make the delayed tasks in `serials` (a JSON array) claimable.
+-- Make the delayed tasks in `serials` (a JSON array) claimable. `+ 0` keeps the planner from scanning all ready tasks.
 update tasks set due = null, revision = revision + 1
-where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and state = 0;
+where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint)) and state + 0 = 0;
 
 -- name: due_in_queue
 -- row: TaskRow
