@@ -160,6 +160,9 @@ def test_values_survive_array_encoding(dsn: str) -> None:
         rows = connection.execute(
             "select * from unnest(%s::text[], %s::bigint[], %s::smallint[], %s::text[])", given
         ).fetchall()
+        for text in (*texts, "true"):  # those without escapes take a faster path
+            (found,) = connection.execute("select %s::text[]", arrays_of([(text,), ("x",)])).fetchone()
+            assert found == [text, "x"]
 
     assert rows == [
         (text, number, None if truth is None else int(truth), None)

@@ -25,22 +25,22 @@ def for_one_row(sql: str) -> str:
 def arrays_of(rows: Sequence[tuple[object, ...]]) -> tuple[str | None, ...]:
     """Return one array literal per column of `rows`. There must be at least one row.
 
+    The values must be strings, integers, booleans or None.
+
     A column that holds only nulls is returned as None, which SQL's `unnest` pads with nulls.
     """
     return tuple(map(_array, zip(*rows, strict=True)))
 
 
 def _array(column: tuple[object, ...]) -> str | None:
-    kind = next((type(value) for value in column if value is not None), None)
-    if kind is None:
+    if column[0] is None and column.count(None) == len(column):
         return None
-    if kind is str:
+    text = msgspec.json.encode(column).decode()
+    if '"' not in text:
+        text = text.replace("true", "1").replace("false", "0")
+    elif "\\" in text:  # apart from its escapes, JSON has the syntax of an array literal
         return _texts(cast("Sequence[str | None]", column))
-    assert kind in (int, bool), f"unsupported column type: {kind.__name__}"
-    numbers: Sequence[object] = column
-    if kind is bool:
-        numbers = [None if value is None else int(bool(value)) for value in column]
-    return "{" + msgspec.json.encode(numbers).decode()[1:-1] + "}"
+    return f"{{{text[1:-1]}}}"
 
 
 def _texts(column: Sequence[str | None]) -> str:

@@ -193,16 +193,17 @@ def _encoded(params: tuple[object, ...]) -> tuple[list[bytes | None], list[int] 
     for index, param in enumerate(params):
         if param is None:
             values.append(None)
-        elif isinstance(param, bytes | bytearray | memoryview):
+        elif isinstance(param, str):
+            if "\0" in param:
+                raise psycopg.DataError("PostgreSQL text fields cannot contain NUL (0x00) bytes")
+            values.append(param.encode())
+        elif isinstance(param, int):
+            values.append(b"%d" % param)
+        elif isinstance(param, float):
+            values.append(str(param).encode())
+        else:
+            assert isinstance(param, bytes | bytearray | memoryview), type(param).__name__
             values.append(bytes(param))
             formats = formats or [0] * len(params)
             formats[index] = 1
-        elif isinstance(param, str):
-            text = param.encode()
-            if b"\0" in text:
-                raise psycopg.DataError("PostgreSQL text fields cannot contain NUL (0x00) bytes")
-            values.append(text)
-        else:
-            assert isinstance(param, int | float), f"unsupported parameter type: {type(param).__name__}"
-            values.append(str(int(param) if isinstance(param, bool) else param).encode())
     return values, formats
