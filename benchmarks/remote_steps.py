@@ -31,7 +31,7 @@ FLEETS = ((1, 1), (8, 1), (1, 16), (2, 16), (4, 16), (8, 16))  # workers, and wo
 STEPS_MAX = 100_000  # per workflow; the workers are killed long before
 START_SECONDS_MAX = 120
 SETTLE_SECONDS = 0.5
-OPERATIONS = 200
+OPERATIONS = 500
 
 
 def run_tessera(url: str, flows: range, steps: MutableSequence[int]) -> None:

@@ -13,12 +13,16 @@ FILE, HTTP, POSTGRES = "Tessera on a file", "Tessera over HTTP", "Tessera on Pos
 # A product and a concurrency. None stands for the concurrency at which the product is fastest.
 Cell = tuple[str, int | None]
 GOALS: tuple[tuple[Cell, Cell, str], ...] = (
+    ((FILE, 1), ("huey", 1), "target 0.6"),
     ((FILE, 8), ("huey", 8), "at least 1"),
     ((FILE, 64), ("huey", 64), "at least 2.5"),
     ((HTTP, 8), ("huey", 8), "at least 0.6"),
     ((HTTP, 64), ("huey", 64), "at least 1.5"),
+    ((HTTP, 1), ("BullMQ", 1), "target 0.8"),
+    ((HTTP, 8), ("BullMQ", 8), "target 1"),
     ((HTTP, 64), ("BullMQ", 64), "target 1"),
-    ((POSTGRES, 64), ("pgqueuer", None), "at least 1, target 2"),
+    ((POSTGRES, 8), ("pgqueuer", 8), "target 1"),
+    ((POSTGRES, 64), ("pgqueuer", None), "at least 1, target 1.5"),
     *(((name, 1_024), (name, 64), "at least 1") for name in (FILE, HTTP, POSTGRES)),
 )
 
