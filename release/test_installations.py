@@ -23,15 +23,15 @@ from release.build import ROOT, UV, git
 from release.test_artifacts import WHEEL
 from tessera.core.file_lock import locked
 from tessera.core.names import VERSION
-from tests.system.repository.test_doc_examples import AGENT, BLOCK, PROLOGUE, free_port
+from tests.system.repository.test_doc_examples import AGENT, BLOCK, OFFLINE_MODEL, PROLOGUE, free_port
 
 TIMEOUT_SECONDS = 300
 PROJECT = tomllib.loads(git("show", "HEAD:pyproject.toml"))["project"]
 PYTHONS = re.findall(r"Python :: (3\.\d+)", "\n".join(PROJECT["classifiers"]))
 SOURCES = {"wheel": str(WHEEL), "git": f"git+{ROOT.as_uri()}@{git('rev-parse', 'HEAD')}"}
 # The README describes these commands in prose. The approval is rejected until the task has asked for it.
-PIPELINE = """
-python pipeline.py &
+PIPELINE = f"""
+python "{OFFLINE_MODEL}" python pipeline.py &
 until tessera resume report-1 true 2> /dev/null; do kill -0 $!; sleep 0.5; done
 wait $!
 """
@@ -111,11 +111,13 @@ def test_the_quick_starts_and_the_demo_work(installer: str, source: str, python:
     shell(f"{AGENT}\n{agents}", home / "repository", env)
     assert "Hello" in shell("git show HEAD:README.md", home / "repository", env)
 
+    shell("tessera demo", home, env)
+
     (home / "pipeline").mkdir()
     (home / "pipeline" / "pipeline.py").write_text(pipeline, encoding="utf-8")
-    assert "shorten(extract(document 9))" in shell(PIPELINE, home / "pipeline", env)
-
-    shell("tessera demo", home, env)
+    installed = shutil.which("python", path=env["PATH"])
+    subprocess.run([UV, "pip", "install", "-q", f"--python={installed}", "openai"], cwd=home, check=True)
+    assert "in five words: Exports" in shell(PIPELINE, home / "pipeline", env)
 
 
 def test_uvx_runs_the_wheel(python: str, home: Path) -> None:

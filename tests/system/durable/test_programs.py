@@ -42,7 +42,7 @@ def start(deployment: Deployment, tmp_path: Path) -> Iterator[Start]:
         yield start
 
 
-def approve(deployment: Deployment, answer: Any, *processes: subprocess.Popen[str]) -> None:
+def approve(deployment: Deployment, answer: Any, *processes: subprocess.Popen[str], count: int = 10) -> None:
     """Wait for the question, check that no attempt has failed, and answer."""
     owner = deployment.owner
 
@@ -52,15 +52,15 @@ def approve(deployment: Deployment, answer: Any, *processes: subprocess.Popen[st
         return any(task.wait_reason == "input" for task in owner.tasks(state="waiting").tasks)
 
     until(is_parked)
-    assert owner.task("report-1").park_reason == "Publish 10 summaries?"
+    assert owner.task("report-1").park_reason == f"Publish {count} summaries?"
     assert {task.failures for task in owner.tasks().tasks} == {0}
     owner.resume("report-1", answer)
 
 
-def check_program(path: Path, deployment: Deployment, start: Start) -> None:
+def check_program(path: Path, deployment: Deployment, start: Start, summaries: list[str]) -> None:
     """Check that a program has at most 25 lines, and prints its summaries in order and one notice."""
     assert sum(bool(line.strip()) for line in path.read_text().splitlines()) <= 25
-    program = start(path)
+    program = start(EXAMPLE.with_name("offline_model.py"), sys.executable, "-W", "error", path)
 
     assert program.stderr is not None
     started, notice = program.stderr.readline(), program.stderr.readline()
@@ -68,11 +68,10 @@ def check_program(path: Path, deployment: Deployment, start: Start) -> None:
     assert re.match(
         r"task report-1 is waiting for an answer.*: tessera resume report-1 true --park 1", notice
     )
-    approve(deployment, True, program)
+    approve(deployment, True, program, count=len(summaries))
 
     stdout, stderr = program.communicate(timeout=60)
-    summaries = ", ".join(f"Doc(id={n}, text='shorten(extract(document {n}))')" for n in range(10))
-    assert (program.returncode, stdout.splitlines()[-1]) == (0, f"[{summaries}]")
+    assert (program.returncode, stdout.splitlines()[-1]) == (0, f"[{', '.join(summaries)}]")
     assert stderr == ""
 
 
@@ -81,13 +80,19 @@ def test_the_readme(deployment: Deployment, start: Start, tmp_path: Path) -> Non
     (source,) = re.findall(r"^# pipeline\.py\n(.*?)^```", README.read_text(), re.MULTILINE | re.DOTALL)
     (tmp_path / "pipeline.py").write_text(source)
 
-    check_program(tmp_path / "pipeline.py", deployment, start)
+    tickets = ["I was charged twice for my March invoice.", "Exports of over 10,000 rows time out."]
+    summaries = [f"'You said: Summarise in five words: {ticket}'" for ticket in tickets]
+
+    check_program(tmp_path / "pipeline.py", deployment, start, summaries)
+
+    assert deployment.owner.costs().total_usd > 0
 
 
 @pytest.mark.parametrize("deployment", EVERYWHERE_IF_LONG, indirect=True)
 def test_the_example(deployment: Deployment, start: Start) -> None:
     """Each model call is paid for once, although the provider's rate limit interrupts a task."""
-    check_program(EXAMPLE, deployment, start)
+    summaries = [f"Doc(id={n}, text='shorten(extract(document {n}))')" for n in range(10)]
+    check_program(EXAMPLE, deployment, start, summaries)
 
     assert deployment.owner.costs().total_usd == pytest.approx(20 * 0.002)
 

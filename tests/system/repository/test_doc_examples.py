@@ -16,6 +16,7 @@ import pytest
 from tests.support.long_runs import LONG
 
 ROOT = Path(__file__).parents[3]
+OFFLINE_MODEL = ROOT / "examples" / "offline_model.py"
 BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 TIMEOUT_SECONDS = 120  # allows for a busy machine
 # An HTTP error fails the script, and background jobs end with it.
@@ -116,11 +117,11 @@ def _program(path: Path, text: str) -> str:
 
 
 def paste(script: str, folder: Path) -> str:
-    """Run a script in a directory and return its standard output."""
+    """Run a script in a directory, with the offline model, and return its standard output."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
     env["PATH"] = f"{Path(sys.executable).parent}:{env['PATH']}"
     process = subprocess.Popen(
-        ["bash", "-c", PROLOGUE + script],
+        [sys.executable, OFFLINE_MODEL, "bash", "-c", PROLOGUE + script],
         cwd=folder,
         env=env,
         stdout=subprocess.PIPE,
@@ -152,6 +153,15 @@ def test_pages_can_be_pasted(
         stdout = paste(f"{before}\n{script}", tmp_path)
 
         assert [phrase for phrase in phrases if phrase not in stdout] == [], stdout
+
+
+def test_the_readme_calls_an_agent_from_python(tmp_path: Path) -> None:
+    readme = ROOT / "README.md"
+    session(readme, tmp_path, port := free_port())
+    (command,) = re.findall(r"`(tessera up --app .*?)`", readme.read_text(encoding="utf-8"))
+    script = f"export TESSERA_PORT={port}; {AGENT}\ntessera init; {command}; git show HEAD:README.md"
+
+    assert paste(script, tmp_path).endswith("Hello\n")
 
 
 @pytest.mark.slow
