@@ -23,13 +23,26 @@ quick: lint  ## lint, types and the fast tests; needs no Node, Chromium or Postg
 	$(PYTEST) $(QUICK) -m 'not slow and not external' --numprocesses 2 --dist loadfile
 
 test: system-programs  ## what CI runs: all checks, and every test that is not marked `slow`
-	$(MAKE) --no-print-directory --jobs 8 check test-packages test-frameworks test-backends
+	$(MAKE) --no-print-directory --jobs 8 check wheels test-packages test-frameworks test-backends
 
 test-slow: test-tools  ## the tests that are marked `slow`
 	$(PYTEST) tests -m slow $(IN_PARALLEL) --ignore tests/frameworks
 	$(IN_MEMORY) $(MAKE) --no-print-directory suite BACKEND=pgbouncer
 
-check: lint test-conventions  ## lint, and test the docs and source conventions
+check: lint test-conventions  ## lint, check the types for macOS too, and test the docs and source conventions
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+
+wheels: .venv/wheels  ## check that installing on macOS and Windows needs no compiler
+
+# Installers prefer a newer source release to an older wheel. So first resolve as they do, then require wheels of those versions.
+RESOLVE = MACOSX_DEPLOYMENT_TARGET=14.0 UV_HTTP_RETRIES=8 $(BIN)/uv pip compile --quiet --python $(BIN)/python \
+	--python-platform $$platform --python-version $$version
+.venv/wheels: .venv/dev
+	for platform in aarch64-apple-darwin x86_64-apple-darwin x86_64-pc-windows-msvc; do for version in 3.11 3.14; do \
+		$(RESOLVE) pyproject.toml --constraints constraints.txt > $@.txt && $(RESOLVE) $@.txt --only-binary :all: > /dev/null \
+			|| { echo "Cannot resolve wheels for Python $$version on $$platform"; exit 1; }; \
+	done; done
+	touch $@
 
 lint: .venv/dev  ## check formatting, lint rules, types and import layers
 	$(BIN)/ruff format --check --quiet .
@@ -62,4 +75,4 @@ release: .venv/dev  ## build HEAD into dist/ and test it as installed; URL=https
 	$(BIN)/python -m pytest release -p no:schemathesis --numprocesses $(PROCESSES) --exitfirst
 	rm -rf dist && mv build/release dist && ls dist/*
 
-.PHONY: help demo quick test test-slow check lint format clean docs site pictures release
+.PHONY: help demo quick test test-slow check wheels lint format clean docs site pictures release

@@ -104,7 +104,7 @@ def check_peer(peer: socket.socket) -> None:
     Does nothing on platforms that cannot report that user. Only file permissions protect the socket there.
     """
     uid: int | None = None
-    if peer_check() == "so_peercred":
+    if sys.platform != "darwin" and peer_check() == "so_peercred":
         uid = struct.unpack("3i", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[1]
     elif peer_check() == "local_peercred":
         uid = struct.unpack_from("=II", peer.getsockopt(0, 1, 76))[1]  # SOL_LOCAL, LOCAL_PEERCRED: xucred

@@ -41,6 +41,8 @@ def test_unstable_dependencies_have_upper_bounds() -> None:
     tested = dict(re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "constraints.txt").read_text().lower()))
     tested = {name.replace("_", "-"): version for name, version in tested.items()}
     for requirement in map(Requirement, requirements()):
+        if requirement.marker and not requirement.marker.evaluate():
+            continue
         version = Version(tested[requirement.name])
 
         assert version in requirement.specifier, requirement

@@ -13,6 +13,7 @@ import array
 import os
 import socket
 import subprocess
+import sys
 from collections.abc import Sequence
 from typing import Final
 
@@ -83,6 +84,8 @@ def _receive_descriptors(prefix: Sequence[str], families: Sequence[int]) -> list
             lines = (getattr(error, "stderr", None) or b"").decode(errors="replace").strip().splitlines()
             cause = lines[-1] if lines else "the process failed or timed out"
             raise OSError(f"cannot set up the sandbox's network: {cause}") from None
+        if sys.platform != "linux":
+            raise OSError("this sandbox needs Linux")
         numbers = array.array("i")
         expected = 2 + len(families)
         space = socket.CMSG_SPACE(expected * numbers.itemsize)

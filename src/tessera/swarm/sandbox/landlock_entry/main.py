@@ -53,6 +53,8 @@ def _ruleset(abi: int, rules: list[str]) -> int:
 
     The ruleset denies all other access that version `abi` of Landlock can restrict.
     """
+    if sys.platform != "linux":
+        raise OSError("this sandbox needs Linux")
     handled = _ALL
     handled &= ~kernel.IOCTL_DEV if abi < kernel.ABI_IOCTL_DEV else _ALL
     handled &= ~kernel.RESOLVE_UNIX if abi < kernel.ABI_RESOLVE_UNIX else _ALL

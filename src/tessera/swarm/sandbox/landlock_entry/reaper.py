@@ -15,6 +15,7 @@ stand-in, and the reaper cleans up as in step 2.
 
 import os
 import select
+import sys
 
 from . import kernel, terminals
 
@@ -84,6 +85,8 @@ def _supervise(command: int, lifeline: int, report: int, listener: int | None) -
         report: A pipe that receives the command's exit code.
         listener: A seccomp descriptor on which requests to open a terminal arrive, if any.
     """
+    if sys.platform != "linux":
+        raise OSError("this sandbox needs Linux")
     signals, wakeup = os.pipe2(os.O_NONBLOCK)
     os.closerange(0, 3)
     signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
