@@ -165,6 +165,8 @@ def test_files_are_judged_by_their_resolved_paths(worktree: Path) -> None:
     assert allowed("edit", "a.py", "/srv/ok/a", *outside, *protected) == ["a.py", "/srv/ok/a"]
     assert allowed("edit", *protected, rules=Rules(["edit .claude/*"])) == [".claude/settings.local.json"]
     assert allowed("read", ".git", "/usr/include/a.h", ".env", *outside) == [".git", "/usr/include/a.h"]
+    assert allowed("read", ".ENV", "src/.Env.local") == []  # macOS ignores case
+    assert allowed("edit", "src/head", "Shared/config.toml", "head/title.js") == ["head/title.js"]
     assert allowed("search", "src", *outside) == ["src"]
     for kind in ("read", "edit"):  # the request names no file
         assert not RULES.allow(request_of(worktree, {"kind": kind, "title": "Use"}), str(worktree))

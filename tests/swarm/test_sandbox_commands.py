@@ -197,7 +197,12 @@ def test_linked_and_nested_settings_need_approval_too(project, swarm):
     project.commit("settings/included", ".env")
     (project.path / ".worktreeinclude").symlink_to("settings/included")
     swarm.sandbox = {"write": [str(project.path.with_name("scripts"))]}
-    swarm.task("a", "echo '*' > settings/included; touch settings/swarm.toml settings/other")
+    swarm.task(
+        "a",
+        "echo '*' > settings/included; touch settings/swarm.toml settings/other Swarm.TOML .WorktreeInclude",
+    )
     swarm.drain(into="main")
     (question,) = project.store.questions(open=True).questions
-    assert question.question.endswith("what the sandbox allows: settings/included, settings/swarm.toml")
+    assert question.question.endswith(
+        "what the sandbox allows: .WorktreeInclude, Swarm.TOML, settings/included, settings/swarm.toml"
+    )

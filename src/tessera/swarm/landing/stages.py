@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -22,6 +21,7 @@ from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX, Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Refused
 from tessera.swarm.lifecycle.work import Cause, split_brief, stored_output, work_in
+from tessera.swarm.permissions.paths import folded
 from tessera.swarm.permissions.rules import ALLOW
 from tessera.swarm.processes import included_files
 from tessera.swarm.runners.earlier_work import missing
@@ -178,11 +178,11 @@ def _changed_settings(repository: Repository, base: str, commit: str) -> list[st
     """
     git, root = repository.clone.git, repository.root
     traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
-    used = {path for real, links in traces for path in (real, *links)}
+    used = {folded(path) for real, links in traces for path in (real, *links)}
 
     def changed_since(start: str) -> set[str]:
-        names = git.changed_files(start, commit)
-        return {name for name in names if root / name in used or os.path.basename(name) == config.FILE}
+        paths = {name: folded(root / name) for name in git.changed_files(start, commit)}
+        return {name for name, path in paths.items() if path in used or path.name == config.FILE}
 
     if not (different := changed_since(base)):
         return []

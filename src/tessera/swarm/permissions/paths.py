@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import unicodedata
 from pathlib import Path
 from typing import Final
 
@@ -29,6 +30,11 @@ def resolve(directory: Path, path: str) -> Path:
     return Path(os.path.realpath(directory / os.path.expanduser(path.replace("\0", "\\0"))))
 
 
+def folded(path: Path) -> Path:
+    """Return one spelling for all the paths that macOS takes for the same, whatever their case."""
+    return Path(unicodedata.normalize("NFD", str(path)).casefold())
+
+
 def shown(path: Path, worktree: Path) -> str:
     """Format a resolved path for a permission request.
 
@@ -41,9 +47,11 @@ def is_protected(path: Path, worktree: Path) -> bool:
     """Return True if a path in the worktree holds settings of git or of an agent program."""
     parts = path.relative_to(worktree).parts
     # A file named HEAD can make git take a directory for a repository, and obey its `config`.
-    if "HEAD" in parts or any(part.casefold() in PROTECTED for part in parts):
+    is_head = "HEAD" in parts or (folded(path).name == "head" and not path.is_dir())
+    if is_head or any(part.casefold() in PROTECTED for part in parts):
         return True
-    return any(path.is_relative_to(resolve(worktree, name)) for name in PROTECTED)  # the name may be a link
+    targets = (resolve(worktree, name) for name in PROTECTED)  # the name may be a link
+    return any(folded(path).is_relative_to(folded(target)) for target in targets)
 
 
 def needs_no_approval(path: Path, worktree: Path, writes: bool) -> bool:
@@ -55,4 +63,4 @@ def needs_no_approval(path: Path, worktree: Path, writes: bool) -> bool:
         return not writes and any(path.is_relative_to(library) for library in _LIBRARIES)
     if writes:
         return path != worktree and not is_protected(path, worktree)
-    return path.name not in _SECRETS
+    return folded(path).name not in _SECRETS
