@@ -297,6 +297,13 @@ def test_a_network_file_system_is_detected(sample: SampleStore, monkeypatch: pyt
     assert "tessera serve" in (only(diagnose(sample), "disk", "network file system (nfs4)").do or "")
 
 
+def test_missing_ofd_locks_are_reported(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The kernel rejects an unknown command as it would on a system without these locks."""
+    with monkeypatch.context() as patch:
+        patch.setattr("tessera.storage.sqlite.lasting_locks._SET", 9_999)
+        assert "another local disk" in (only(diagnose(sample), "disk", "(OFD) locks").do or "")
+
+
 def test_missing_permissions_are_not_damage(sample: SampleStore) -> None:
     """Missing write permissions are reported as such, without advice to restore a backup."""
     code = (

@@ -137,6 +137,12 @@ def _check_environment(facts: Facts) -> Iterator[Advice]:
         message = f"the store is on a network file system ({facts.network}), where SQLite's locks do not work"
         fix = "move it to a local disk and share it with `tessera serve`, or use PostgreSQL"
         yield Advice("disk", "act", message, fix)
+    if not facts.has_lasting_locks:
+        message = (
+            "the store's file system lacks open file description (OFD) locks, so a program that both uses the"
+            " store and opens its files directly can lose writes"
+        )
+        yield Advice("disk", "act", message, "move the store to another local disk, or use PostgreSQL")
 
 
 def has_wal_reset_bug(version: str) -> bool:

@@ -4,7 +4,7 @@ SQLite uses POSIX locks. A process loses all of its POSIX locks on a file as soo
 that file, such as Python's `sqlite3` or a plain `open(path).read()`. Other processes then assume that the
 store is unused. They delete its write-ahead log (WAL) or write concurrently, and acknowledged work is lost.
 
-So each process also holds Linux OFD locks (`F_OFD_SETLK`), which closing another descriptor does not release.
+So each process also holds OFD locks (`F_OFD_SETLK`), which closing another descriptor does not release.
 They do three things:
 
 - keep SQLite in other processes from deleting the WAL or recreating the `-shm` file;
@@ -21,6 +21,7 @@ import fcntl
 import mmap
 import os
 import struct
+import sys
 import threading
 import zlib
 from collections.abc import Callable, Iterator
@@ -39,8 +40,9 @@ OPEN_ELSEWHERE: Final = (
     "-shm file was replaced"
 )
 CHECKPOINTING: Final = "another process is checkpointing the store; try again"
-_SET: Final[int | None] = getattr(fcntl, "F_OFD_SETLK", None)  # not available on macOS
-_GET: Final[int | None] = getattr(fcntl, "F_OFD_GETLK", None)
+_IS_MACOS: Final = sys.platform == "darwin"
+# F_OFD_SETLK and F_OFD_GETLK. Python lacks these names if it was built with older system headers.
+_SET, _GET = (90, 92) if _IS_MACOS else (37, 36)
 # The (start, length) of SQLite's own locks, as defined by its file format.
 _OPEN: Final = (0x4000_0002, 510)  # in the database file: shared by every open connection
 _INDEX: Final = (128, 1)  # in the -shm file: shared by every open connection
@@ -48,12 +50,19 @@ _INDEX: Final = (128, 1)  # in the -shm file: shared by every open connection
 _WRITE_BYTE: Final = (1 << 62, 1)
 _CHECKPOINT_BYTE: Final = ((1 << 62) + 1, 1)
 NAMES: Final = range(1 << 61, (1 << 61) + (1 << 32))  # one byte per possible -shm file
-_FLOCK: Final = struct.Struct("hhqqi0q")  # type, whence, start, length, pid
-_TAKE: Final = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, *_WRITE_BYTE, 0)
-_LEAVE: Final = _FLOCK.pack(fcntl.F_UNLCK, os.SEEK_SET, *_WRITE_BYTE, 0)
+_FLOCK: Final = struct.Struct("qqihh" if _IS_MACOS else "hhqqi0q")
 _HEADER: Final = struct.Struct("16xI12x4s60xI28xI4x")  # the -shm file's header
 _MARKS: Final = struct.Struct("4I")  # the read marks in that header
 _IS_LOGGED: Final = b"\x02\x02"  # bytes 18 and 19 of a database in WAL mode
+
+
+def _flock(kind: int, span: tuple[int, int]) -> bytes:
+    """Pack a `struct flock`. Its type and whence come last on macOS, and first on Linux."""
+    return _FLOCK.pack(*span, 0, kind, os.SEEK_SET) if _IS_MACOS else _FLOCK.pack(kind, os.SEEK_SET, *span, 0)
+
+
+_TAKE: Final = _flock(fcntl.F_WRLCK, _WRITE_BYTE)
+_LEAVE: Final = _flock(fcntl.F_UNLCK, _WRITE_BYTE)
 
 
 class WalPosition(Struct, frozen=True):
@@ -335,24 +344,34 @@ def opened(path: str) -> int:
             return os.open(path, os.O_RDONLY)
 
 
+def are_supported(directory: os.PathLike[str]) -> bool:
+    """Return False if OFD locks have no effect in `directory`. Raise `OSError` if it is not writable."""
+    from tempfile import NamedTemporaryFile  # imported lazily: only `doctor` needs it
+
+    # Use a scratch file, because closing one of the store's files would release SQLite's locks.
+    with NamedTemporaryFile(dir=directory) as first, open(first.name, "rb") as second:
+        _fcntl(_SET, first.fileno(), _TAKE)
+        return not _is_free(second.fileno(), _WRITE_BYTE)
+
+
 def _lock(file: int, kind: int, span: tuple[int, int]) -> bool:
     """Set or release a lock. Return False if another process holds a conflicting one."""
-    return _fcntl(_SET, file, _FLOCK.pack(kind, os.SEEK_SET, *span, 0)) is not None
+    return _fcntl(_SET, file, _flock(kind, span)) is not None
 
 
 def _is_free(file: int, span: tuple[int, int]) -> bool:
     """Return True if no other process has a lock on these bytes."""
-    found = _fcntl(_GET, file, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, *span, 0))
-    return found is None or _FLOCK.unpack(found)[0] == fcntl.F_UNLCK
+    found = _fcntl(_GET, file, _flock(fcntl.F_WRLCK, span))
+    return found is None or _FLOCK.unpack(found)[3 if _IS_MACOS else 0] == fcntl.F_UNLCK
 
 
-def _fcntl(command: int | None, file: int, flock: bytes) -> bytes | None:
+def _fcntl(command: int, file: int, flock: bytes) -> bytes | None:
     """Run an `fcntl` lock command. Return None if another process holds a conflicting lock.
 
-    If the system does not support these locks, act as if the command succeeded.
+    If the system does not support these locks, act as if the command succeeded. `doctor` reports that.
     """
     try:
-        return fcntl.fcntl(file, command, flock) if command else _LEAVE
+        return fcntl.fcntl(file, command, flock)
     except OSError as error:
         if error.errno in (errno.EAGAIN, errno.EACCES):
             return None

@@ -11,7 +11,7 @@ import apsw
 from msgspec import Struct
 
 from tessera.storage import catalogue, disk_state, store_files
-from tessera.storage.sqlite import lock_holders
+from tessera.storage.sqlite import lasting_locks, lock_holders
 from tessera.storage.sqlite.connection import connect_read_only, translate_error
 from tessera.storage.sqlite.lock_holders import Holders
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrations
@@ -59,6 +59,7 @@ class Facts(Struct, frozen=True):
     damage: list[str] = []
     locked: bool = False  # another process held the write lock for the whole wait
     holders: Holders = Holders()
+    has_lasting_locks: bool = True
     sqlite: str = ""  # the SQLite version
     network: str | None = None  # the file system type, if it is a network file system
 
@@ -83,6 +84,8 @@ def probe(path: str, timeout_ms: int) -> Facts:
             str(file) for file in directory.glob("*.partial") if file.name.startswith(os.path.basename(path))
         )
     if facts["is_file"] and facts["readable"] and not facts["holders"].other_name:
+        with suppress(OSError):
+            facts["has_lasting_locks"] = lasting_locks.are_supported(directory)
         facts["unwritable"] = disk_state.unwritable_reason(path)
         facts |= _inspect(path, timeout_ms if facts["writable"] and facts["folder_writable"] else None)
     return Facts(**facts)
