@@ -26,6 +26,7 @@ from tessera.demo import scratch
 from tessera.reviews.verdicts import REQUEST_CHANGES, Verdict
 from tessera.swarm import config
 from tessera.swarm.supervisor.processes import Signals
+from tests.support.platforms import simulating
 from tests.support.waiting import until
 
 DEMO = (sys.executable, "-m", "tessera", "demo", "--fast")
@@ -61,15 +62,18 @@ def processes_in(directory: Path) -> list[str]:
     return found
 
 
-def test_the_demo_lands_everything_in_hostile_surroundings(tmp_path: Path, home: Path) -> None:
+@pytest.mark.parametrize("platform", [{}, simulating("darwin")], ids=["linux", "macos"])
+def test_the_demo_lands_everything_in_hostile_surroundings(
+    tmp_path: Path, home: Path, platform: dict[str, str]
+) -> None:
     """Without a terminal, the question, the conflict and the review happen, and nothing else is touched."""
     subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
-    before = sorted(home.rglob("*"))
+    before, env = sorted(home.rglob("*")), environment(home) | platform
     with ExitStack() as stack:
         with suppress(OSError):  # it is taken already
             stack.enter_context(socket.create_server(("127.0.0.1", 8787)))
         result = subprocess.run(
-            DEMO, cwd=tmp_path, env=environment(home), capture_output=True, text=True, timeout=TIMEOUT_SECONDS
+            DEMO, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=TIMEOUT_SECONDS
         )
 
     assert (result.returncode, result.stderr) == (0, ""), result.stdout

@@ -6,7 +6,9 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from tessera.wake.processes import PROC, ps
+import psutil
+
+from tessera.wake.processes import HAS_PROC, ps
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +25,7 @@ class Process:
 
 def all_processes() -> dict[int, Process]:
     """Return all processes on this machine, keyed by PID."""
-    if not PROC.exists():
+    if not HAS_PROC:
         return _from_ps()
     table = {}
     for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):
@@ -55,14 +57,15 @@ def _device(number: int) -> str | None:
 
 def command_line(pid: int) -> list[str]:
     """Return a process's command-line arguments, or an empty list if they cannot be read."""
-    if PROC.exists():
-        return [os.fsdecode(word) for word in _read(pid, "cmdline").split(b"\0")[:-1]]
-    return ps("-o", "command=", "-p", str(pid)).split()
+    try:
+        return psutil.Process(pid).cmdline()
+    except (psutil.Error, OSError):
+        return []
 
 
 def holds_terminal(pid: int, *descriptors: int) -> bool | None:
     """Return True if a process has a terminal open on any of `descriptors`, or None if unknown."""
-    if not PROC.exists():
+    if not HAS_PROC:
         return None
     files = (Path(f"/proc/{pid}/fd/{descriptor}") for descriptor in descriptors)
     try:

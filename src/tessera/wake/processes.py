@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 from pathlib import Path
 
-PROC = Path("/proc/self/stat")
+HAS_PROC = sys.platform == "linux"
 
 
 def started(pid: int) -> str | None:
@@ -13,14 +14,33 @@ def started(pid: int) -> str | None:
 
     Two results for the same PID are equal only if they refer to the same process.
     """
+    if not HAS_PROC:
+        return _from_psutil(pid)
     stat = Path(f"/proc/{pid}/stat")
     try:
         fields = stat.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()
-    except FileNotFoundError:
-        return None if PROC.exists() else ps("-o", "lstart=", "-p", str(pid)) or None
     except OSError:
         return None
     return None if fields[0] in ("Z", "X") else fields[19]  # Field 22 in proc(5): start time in ticks.
+
+
+def is_running(pid: int, start: str | None) -> bool:
+    """Return True if the process for which `started` once returned `start` is still running."""
+    if start is None or (current := started(pid)) is None:
+        return False
+    # Up to version 0.3, systems without /proc stored the date that `ps` prints.
+    return start == (ps("-o", "lstart=", "-p", str(pid)) if " " in start and not HAS_PROC else current)
+
+
+def _from_psutil(pid: int) -> str | None:
+    import psutil  # imported lazily: hooks must start quickly
+
+    try:
+        process = psutil.Process(pid)
+        # The hash covers the kernel's start time. `create_time()` would shift when the clock is set.
+        return None if process.status() == psutil.STATUS_ZOMBIE else hex(hash(process))
+    except (psutil.Error, ValueError):
+        return None
 
 
 def ps(*args: str) -> str:

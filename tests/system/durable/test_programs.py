@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.platforms import simulating
 from tests.support.waiting import until
 from tests.system.durable.conftest import EVERYWHERE_IF_LONG, Deployment
 
@@ -23,13 +24,20 @@ Start = Callable[..., subprocess.Popen[str]]
 
 
 @pytest.fixture
-def start(deployment: Deployment, tmp_path: Path) -> Iterator[Start]:
+def platform() -> dict[str, str]:
+    """The variables that simulate another platform. None, unless a test overrides this."""
+    return {}
+
+
+@pytest.fixture
+def start(deployment: Deployment, tmp_path: Path, platform: dict[str, str]) -> Iterator[Start]:
     """A function that starts Python with the deployment's store. An admin has set up the service."""
     if deployment.key:
         deployment.owner.define_queue("docs", max_crashes=4)
         for resource in ("provider:llm", "provider:fake"):
             deployment.owner.define_shared_limit(resource, at_once=4, per_minute=120)
     env = os.environ | deployment.environment | {"PYTHONPATH": f"{EXAMPLE.parent}{os.pathsep}{HERE}"}
+    env |= platform
     with ExitStack() as stack:
 
         def start(*arguments: Any) -> subprocess.Popen[str]:
@@ -86,6 +94,13 @@ def test_the_readme(deployment: Deployment, start: Start, tmp_path: Path) -> Non
     check_program(tmp_path / "pipeline.py", deployment, start, summaries)
 
     assert deployment.owner.costs().total_usd > 0
+
+
+@pytest.mark.parametrize("deployment", ["file"], indirect=True)
+@pytest.mark.parametrize("platform", [simulating("darwin")], ids=["macos"])
+def test_the_readme_on_macos(deployment: Deployment, start: Start, tmp_path: Path) -> None:
+    """The README's program also runs with the macOS code paths forced."""
+    test_the_readme(deployment, start, tmp_path)
 
 
 @pytest.mark.parametrize("deployment", EVERYWHERE_IF_LONG, indirect=True)

@@ -28,7 +28,7 @@ from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.command import GitError
-from tessera.wake.processes import started
+from tessera.wake.processes import is_running
 
 STALL_SECONDS: Final = 1.0  # after which a command may be waiting for a named pipe
 _IGNORE_FILES: Final = frozenset(
@@ -99,7 +99,7 @@ class Mirror:
 
     def _has_processes(self) -> bool:
         identities = (line.partition(":") for line in content_of(self._processes).decode().splitlines())
-        return any(started(int(pid)) == start for pid, _, start in identities)
+        return any(is_running(int(pid), start) for pid, _, start in identities)
 
     def _update(self) -> _Listing:
         """Update the mirror's hard links to match the worktree. Return the mirror's paths and inodes."""

@@ -177,6 +177,7 @@ class Launcher:
         keep_children: bool,
     ) -> CommandResult:
         scope = strays.SERVERS if keep_children else real_runtime().new_id("")
+        claim_orphans = strays.watch_orphans(self.worktree.path, scope)
         with ExitStack() as cleanup:
             try:
                 process = self.start(argv, env={**env, strays.SCOPE: scope}, stdout=output, stderr=output)
@@ -185,11 +186,13 @@ class Launcher:
                 return CommandResult(code, f"cannot run {argv[0]}: {error}")
             if not keep_children:
                 cleanup.callback(strays.end_scope, self.worktree.path, scope)
+                cleanup.callback(claim_orphans)
             cleanup.callback(process.stop, strays.GRACE_SECONDS)
             if not _wait(process, output, timeout, should_stop, say):
                 return CommandResult(process.stop(strays.GRACE_SECONDS), _tail(output), timed_out=True)
             if not keep_children:
                 return CommandResult(process.reap(), _tail(output))
+            claim_orphans()
             servers = {*strays.in_group(process.pid), *strays.in_scope(self.worktree.path, scope)}
             threading.Thread(target=_reap_after_group, args=[process], daemon=True).start()
             cleanup.pop_all()

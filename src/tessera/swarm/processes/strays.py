@@ -13,13 +13,15 @@ import os
 import signal
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from itertools import filterfalse
 from pathlib import Path
 from typing import Final
 
 import psutil
 
 from tessera.core.runtime import real_runtime
-from tessera.wake.processes import started
+from tessera.swarm.processes import hidden_environments
+from tessera.wake.processes import HAS_PROC, is_running, started
 
 WORKTREE: Final = "TESSERA_WORKTREE"  # the worktree's path
 OWNER: Final = "TESSERA_WORKTREE_OWNER"  # the Tessera process that started the command
@@ -28,6 +30,8 @@ SERVERS: Final = "servers"  # processes that run until the worktree is released
 GRACE_SECONDS: Final = 3.0  # between SIGTERM and SIGKILL
 POLL_SECONDS: Final = 0.02
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)  # repeated for processes that just forked
+_UNCLAIMED: Final = "unclaimed orphan"  # a key in the environment that is assumed for an orphan on macOS
+_claimed: Final[dict[str, dict[str, str]]] = {}  # the marks of the other orphans, by identity
 
 
 def owner() -> str:
@@ -38,7 +42,7 @@ def owner() -> str:
 def is_alive(identity: str) -> bool:
     """Return True if the process with this identity (`PID:START`) is still running."""
     pid, _, start_time = identity.partition(":")
-    return pid.isdigit() and started(int(pid)) == start_time
+    return pid.isdigit() and is_running(int(pid), start_time)
 
 
 def marks(worktree: Path | str) -> dict[str, str]:
@@ -52,7 +56,26 @@ def in_scope(worktree: Path, scope: str) -> list[str]:
     Each run of a command normally has its own scope. Background processes that should keep running share the
     scope "servers". Each process is returned as `PID:START` (id and start time).
     """
-    return _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) == scope)
+    return _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) == scope, worktree)
+
+
+def watch_orphans(worktree: Path, scope: str) -> Callable[[], None]:
+    """Return a function that assigns to `scope` the orphans that have appeared in a worktree since this call.
+
+    This concerns only macOS, and only processes whose environment it hides.
+    """
+
+    def unclaimed() -> set[str]:
+        return set() if HAS_PROC else set(_marked(lambda env: _UNCLAIMED in env, worktree))
+
+    def claim() -> None:
+        for identity in filterfalse(is_alive, list(_claimed)):
+            _claimed.pop(identity, None)
+        for identity in unclaimed() - before:
+            _claimed[identity] = marks(worktree) | {SCOPE: scope}
+
+    before = unclaimed()
+    return claim
 
 
 def in_group(group: int) -> list[str]:
@@ -100,7 +123,7 @@ def end_of_worktree(worktree: Path | str) -> None:
 
     Background servers that the setup command started are left running.
     """
-    _end(lambda: _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) != SERVERS))
+    _end(lambda: _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) != SERVERS, worktree))
 
 
 def end_of_dead_owners(directory: Path) -> int:
@@ -120,19 +143,27 @@ def identity_of(pid: int) -> str:
     return f"{pid}:{started(pid)}"
 
 
-def _marked(matches: Callable[[Mapping[str, str]], bool]) -> list[str]:
+def _marked(matches: Callable[[Mapping[str, str]], bool], worktree: Path | str = "") -> list[str]:
     """Return the processes started in any worktree whose environment variables satisfy `matches`.
 
-    Each is returned as a `PID:START` string (process id and start time).
+    Each is returned as a `PID:START` string (process id and start time). An orphan whose environment is
+    hidden counts as part of `worktree` if its working directory is there.
     """
-    found = (identity_of(pid) for pid, env in _environments() if WORKTREE in env and matches(env))
+
+    def of_orphan(pid: int, directory: Path) -> Mapping[str, str]:
+        is_inside = worktree and directory.is_relative_to(os.path.realpath(worktree))
+        assumed = {WORKTREE: str(worktree), SCOPE: "", _UNCLAIMED: ""} if is_inside else {}
+        return _claimed.get(identity_of(pid), assumed)
+
+    everyone = _environments() if HAS_PROC else hidden_environments.environments(of_orphan).items()
+    found = (identity_of(pid) for pid, env in everyone if WORKTREE in env and matches(env))
     return list(filter(is_alive, found))
 
 
 def _environments() -> Iterator[tuple[int, Mapping[str, str]]]:
-    """Yield the id and environment of this user's other processes.
+    """Yield the id and environment of this user's other processes, on Linux.
 
-    On Linux, processes without the `TESSERA_WORKTREE` variable are skipped for speed.
+    Processes without the `TESSERA_WORKTREE` variable are skipped for speed.
     """
     for pid in filter(_may_be_marked, psutil.pids()):
         with suppress(psutil.Error, OSError):  # the process has exited, or is not readable
@@ -146,8 +177,6 @@ def _may_be_marked(pid: int) -> bool:
 
     This is a quick pre-check, much faster than reading the environment with psutil.
     """
-    if not psutil.LINUX:
-        return True
     try:
         with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
             return WORKTREE.encode() in file.read()

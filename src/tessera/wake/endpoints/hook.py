@@ -19,7 +19,7 @@ from tessera.wake.deliveries import Delivery
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import frame
-from tessera.wake.processes import started
+from tessera.wake.processes import is_running
 from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.states import Result
 
@@ -42,7 +42,7 @@ async def owner_liveness(row: EndpointRow) -> Liveness:
     """
     if row.owner_pid is None:
         return ALIVE
-    same = await asyncio.to_thread(started, row.owner_pid) == row.owner_start
+    same = await asyncio.to_thread(is_running, row.owner_pid, row.owner_start)
     return ALIVE if same else Liveness(states.GONE, "owner_ended")
 
 

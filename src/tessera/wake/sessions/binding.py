@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tessera.core.canonical_json import json_text
 from tessera.wake import deliveries, endpoint_registry, states, transitions
 from tessera.wake.limits import ATTEMPTS_DEFAULT, SECOND_MS, SESSION_ACK_SECONDS
+from tessera.wake.processes import is_running
 from tessera.wake.rows import EndpointRow, MessageRow
 from tessera.wake.sessions.session import Found, Session
 from tessera.wake.store import Transaction
@@ -112,7 +113,9 @@ def _may_take_messages(terminal: EndpointRow, session: Session) -> bool:
 
 
 def _is_process(row: EndpointRow, session: Session) -> bool:
-    return (row.owner_pid, row.owner_start) == (session.pid, session.started)
+    return row.owner_pid == session.pid and (
+        row.owner_start == session.started or is_running(session.pid, row.owner_start)
+    )
 
 
 def _endpoint(tx: Transaction, session: Session, repo: str, same: EndpointRow | None) -> EndpointRow:
