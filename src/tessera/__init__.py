@@ -13,6 +13,7 @@ Every error is a `TesseraError` with a `code`.
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Any
 
 from tessera.core.names import VERSION as __version__
@@ -24,6 +25,11 @@ if TYPE_CHECKING:
     from tessera.durable import App, CodingAgent, Handle, SyncTaskContext, Task, TaskContext
     from tessera.library import Tessera
     from tessera.worker import Worker
+
+if sys.platform == "win32":
+    from tessera.core.windows import PosixOnlyModules
+
+    sys.meta_path.insert(0, PosixOnlyModules())
 
 __all__ = [
     "App",

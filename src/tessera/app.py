@@ -40,7 +40,6 @@ from tessera.core.worktree_owner import is_agents_process
 from tessera.library import Tessera
 from tessera.lite.configured_log import lazy_log, open_local_log, open_log
 from tessera.queue import task_traces, waitable
-from tessera.storage import store_files
 from tessera.storage.port import LoopCapable
 from tessera.surface import SURFACE
 
@@ -307,6 +306,8 @@ def existing(url: Where | None = None) -> None:
     """
     url = resolve_store_url(url)
     if not (is_database(url) or is_d1(url) or url.startswith(TASK_SCHEME)):
+        from tessera.storage import store_files  # imported lazily: it does not load on Windows
+
         store_files.existing(file_of(url))
 
 
@@ -530,7 +531,8 @@ def _source(url: str, runtime: Runtime) -> Source:
         return D1Source(url, runtime)
     from tessera.storage.sqlite.transfer import SqliteSource
 
-    return SqliteSource(store_files.existing(file_of(url)), runtime)
+    existing(url)
+    return SqliteSource(file_of(url), runtime)
 
 
 def _target(url: str, runtime: Runtime) -> Target:
@@ -549,5 +551,6 @@ def _target(url: str, runtime: Runtime) -> Target:
 
 
 def _require_psycopg() -> None:
+    find_spec("tessera.storage.postgres")  # raises on Windows, where installing psycopg would not help
     if find_spec("psycopg") is None:
         raise InvalidRequest(f"a PostgreSQL store requires psycopg: {HOW_TO_GET_POSTGRES}")

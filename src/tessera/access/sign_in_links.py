@@ -10,7 +10,6 @@ Why: docs/decisions/web-ui.md#sign-in-links
 from __future__ import annotations
 
 import os
-import pwd
 import re
 from typing import Final
 from urllib.parse import quote, urlsplit
@@ -26,6 +25,7 @@ from tessera.core.errors import Forbidden, Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US, SESSION_SECONDS, SIGN_IN_LINK_SECONDS
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
+from tessera.core.user_name import user_name
 from tessera.storage.port import Transaction
 
 PREFIX: Final = "link_"  # of a token, and of the values that stand in for hashes in the store
@@ -64,13 +64,8 @@ def current_user(url: str, *, any_user: bool = False) -> Recipient:
 
     If the service at `url` is local, only that user can use the link, unless `any_user` is set.
     """
-    uid = os.getuid()
-    try:
-        user = pwd.getpwuid(uid).pw_name
-    except KeyError:
-        user = f"user {uid}"
     is_local = (urlsplit(url).hostname or "").startswith(("localhost", "127.", "::1"))
-    return Recipient(user, uid if is_local and not any_user else None)
+    return Recipient(user_name(), os.getuid() if is_local and not any_user else None)
 
 
 def is_page(path: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable
 from typing import Any, BinaryIO, Final, Protocol, Self
 
@@ -229,10 +230,11 @@ def async_transport(wire: Wire, retry_policy: RetryPolicy, runtime: Runtime) -> 
 def _http_for(wire: Wire, runtime: Runtime) -> Callable[[], AsyncHttp]:
     """Return a function that creates a pool of connections to the service.
 
-    The pool uses plain sockets, or httpx if there is a proxy or the URL needs encoding.
+    The pool uses plain sockets, or httpx if there is a proxy or the URL needs encoding. It also uses httpx
+    on Windows, whose default event loop cannot watch plain sockets.
     """
     proxy = proxy_for(wire.url)
-    if proxy is None and supports(wire.url):
+    if proxy is None and supports(wire.url) and sys.platform != "win32":
         return lambda: AsyncDirectHttp(wire.url, runtime)
     from tessera.client.httpx_http import AsyncHttpxHttp  # imported lazily: httpx is slow to load
 

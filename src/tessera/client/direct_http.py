@@ -212,6 +212,8 @@ def _is_readable(connection: socket.socket) -> bool:
 
     An idle connection is readable only if the server closed it or sent unexpected data.
     """
+    if not hasattr(select, "poll"):  # Windows, whose `select` accepts descriptors of any number
+        return bool(select.select([connection], [], [], 0)[0])
     poller = select.poll()
     poller.register(connection, select.POLLIN)
     return bool(poller.poll(0))

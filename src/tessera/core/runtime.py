@@ -61,7 +61,8 @@ def _reseed() -> None:
         generator.seed(os.urandom(32))
 
 
-os.register_at_fork(after_in_child=_reseed)
+if hasattr(os, "register_at_fork"):  # Windows cannot fork
+    os.register_at_fork(after_in_child=_reseed)
 
 
 def _id_generator() -> Callable[[str], str]:
