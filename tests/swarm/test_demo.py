@@ -62,7 +62,9 @@ def processes_in(directory: Path) -> list[str]:
     return found
 
 
-@pytest.mark.parametrize("platform", [{}, simulating("darwin")], ids=["linux", "macos"])
+@pytest.mark.parametrize(
+    "platform", [pytest.param({}, marks=pytest.mark.slow), simulating("darwin")], ids=["linux", "macos"]
+)
 def test_the_demo_lands_everything_in_hostile_surroundings(
     tmp_path: Path, home: Path, platform: dict[str, str]
 ) -> None:
