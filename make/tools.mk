@@ -9,6 +9,7 @@ UPLOT_VERSION := 1.6.32
 MERMAID_VERSION := 12.4.0
 # Of the npm package @octokit/openapi, which has GitHub's OpenAPI description.
 GITHUB_API_VERSION := 24.0.0
+SANDBOX_RUNTIME_VERSION := $(shell awk -F '"' '/^VERSION/ { print $$2 }' src/tessera/swarm/sandbox/runtime/library.py)
 
 REQUIRE := @make/require.sh
 COMMA := ,
@@ -18,7 +19,7 @@ install = $(BIN)/uv pip install --quiet --python $(BIN)/python $(2) -c constrain
 
 ##@ Tools
 
-test-tools: system-programs .venv/axe .venv/mermaid/$(MERMAID_VERSION) typescript agent-programs cloudflare forges pgbouncer  ## install everything that the tests use
+test-tools: system-programs .venv/axe .venv/mermaid/$(MERMAID_VERSION) typescript agent-programs cloudflare forges pgbouncer sandbox-runtime  ## install everything that the tests use
 
 system-programs:
 	$(REQUIRE) git git-crypt git-lfs ssh-keygen tmux vim nano less cargo cmake bwrap chromium postgresql node npm micromamba
@@ -39,6 +40,8 @@ browser: .venv/dev .venv/axe chromium
 typescript: .venv/dev .venv/typescript
 
 agent-programs: .venv/agents/installed
+
+sandbox-runtime: .venv/sandbox-runtime/$(SANDBOX_RUNTIME_VERSION)
 
 cloudflare: .venv/cloudflare/installed
 
@@ -113,6 +116,12 @@ $(BIN)/uv:
 		|| { echo "$$program does not run here: the version in $< may have no build for $$(uname -sm)"; exit 1; }; done
 	touch $@
 
+.venv/sandbox-runtime/$(SANDBOX_RUNTIME_VERSION): | $(BIN)/uv
+	$(REQUIRE) npm
+	rm -rf $(@D)
+	npm install --silent --no-fund --no-audit --prefix $(@D) @anthropic-ai/sandbox-runtime@$(@F)
+	touch $@
+
 .venv/cloudflare/installed: tests/system/cloudflare/package.json
 	$(REQUIRE) npm
 	mkdir -p $(@D) && cp $^ $(@D)
@@ -139,4 +148,4 @@ $(BIN)/uv:
 	npm install --silent --no-fund --no-audit --no-package-lock --prefix $(@D)
 	touch $@
 
-.PHONY: test-tools system-programs tmux postgres pgbouncer chromium browser typescript agent-programs cloudflare forges uplot
+.PHONY: test-tools system-programs tmux postgres pgbouncer chromium browser typescript agent-programs cloudflare forges sandbox-runtime uplot

@@ -32,6 +32,7 @@ from tests.swarm import sandbox_probes
 from tests.swarm.project import IDENTITY, Project
 from tests.swarm.shell_swarm import Swarm
 
+RUNTIME_PROGRAMS = Path(__file__).parents[2].joinpath(".venv/sandbox-runtime/node_modules/.bin").resolve()
 KINDS = ("setup", "agent", "hook", "check", "teardown")
 COMMIT = "echo work > done && git add done && git commit --no-verify -qm 'Own commit'"
 CREDENTIALS = (".ssh/id_ed25519", ".aws/credentials", ".config/gh/hosts.yml", ".git-credentials")
@@ -56,6 +57,7 @@ def observe(base: Path, settings: dict[str, Any], *, lands: bool = False) -> dic
     kinds = KINDS if lands else ("command",)
     run = {kind: shlex.join([sys.executable, "-S", script, kind, str(reports)]) for kind in kinds}
     variables = {**VARIABLES, "HOME": str(home), "TESSERA_KEY_FILE": str(readable / "key")}
+    variables["PATH"] = f"{RUNTIME_PROGRAMS}:{os.environ['PATH']}"
     with (
         mock.patch.dict(os.environ, variables, XDG_STATE_HOME=str(readable / "state"), TMPDIR=str(base)),
         mock.patch.object(tempfile, "tempdir", str(base)),

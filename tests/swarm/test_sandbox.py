@@ -17,12 +17,13 @@ from tests.swarm.sandbox_scenario import observe
 from tests.system.agents import ordinary_user
 
 ROOT = Path(__file__).parents[2]
-ABI_OF_LINUX = {"6.12+": 6, "7.1+": 9}
+ABI_OF_LINUX = {"6.12+": 6, "7.1+": 9, "Linux": 0}
 SETTINGS = {
-    "none": {"enabled": False},
     "bubblewrap": {"backend": "bubblewrap", "network": ["example.invalid"]},
     "Landlock": {"backend": "landlock"},
+    "sandbox-runtime": {"backend": "sandbox-runtime", "network": ["example.invalid"]},
     "wrapper": {"wrapper": ["env"]},  # a wrapper that confines nothing
+    "none": {"enabled": False},
 }
 
 
@@ -47,7 +48,7 @@ def differences(reports, column, settings):
         is_blocked = cell == "yes" or (cell != "no" and kernel.landlock_abi() >= ABI_OF_LINUX[cell])
         if "`network`" in row and "network" not in settings:
             is_blocked = False
-        elif "abstract" in row and column == "bubblewrap" and "network" in settings:
+        elif "abstract" in row and "network" in settings:
             is_blocked = True
         for kind, report in reports.items():
             attempts = report["probes"][row].items()
@@ -75,17 +76,21 @@ def base():
 
 def test_every_row_of_the_page_has_a_probe():
     assert sorted(table()) == sorted([*PROBES, OUTLIVE])
-    assert all(list(cells) == ["bubblewrap", "Landlock", "wrapper", "none"] for cells in table().values())
+    assert all(list(cells) == list(SETTINGS) for cells in table().values())
 
 
-@pytest.mark.parametrize("column", ["bubblewrap", "Landlock", *(["none", "wrapper"] if LONG else [])])
+@pytest.mark.parametrize("column", SETTINGS if LONG else ["bubblewrap", "Landlock", "sandbox-runtime"])
 def test_the_page_is_true_for_each_process_of_a_task(base, column):
     assert not differences(observe(base, SETTINGS[column], lands=True), column, SETTINGS[column])
 
 
 @pytest.mark.parametrize(
     ("column", "settings"),
-    [("none", SETTINGS["none"]), ("wrapper", SETTINGS["wrapper"]), ("bubblewrap", {"backend": "bubblewrap"})],
+    [
+        ("none", SETTINGS["none"]),
+        ("wrapper", SETTINGS["wrapper"]),
+        *((name, {"backend": name}) for name in ("bubblewrap", "sandbox-runtime")),
+    ],
 )
 def test_the_page_is_true_for_a_command(base, column, settings):
     assert not differences(observe(base, settings), column, settings)
@@ -100,7 +105,7 @@ def test_the_page_is_true_for_older_kernels(base, monkeypatch, abi):
 
 
 def test_the_page_is_true_for_an_ordinary_user(base):
-    columns = ("none", "bubblewrap", "Landlock")
+    columns = ("none", "bubblewrap", "Landlock", "sandbox-runtime")
     arguments = [str(base), *(json.dumps(SETTINGS[column]) for column in columns)]
     command = [*ordinary_user.prefix(base), sys.executable, "-m", "tests.swarm.sandbox_scenario", *arguments]
 

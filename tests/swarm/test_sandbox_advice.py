@@ -2,6 +2,7 @@
 
 import os
 import tomllib
+from types import SimpleNamespace
 
 import pytest
 
@@ -61,3 +62,21 @@ def test_global_packages_of_pnpm_and_the_versions_of_mise(project, tmp_path, mon
 
     command = "mkdir -p ~/.local/share/pnpm/store/new && tool && cat ~/.config/mise/config.toml"
     assert workspaces.launcher(worktree).run(command, timeout=60).output == 'works\ntools."node" = "22"'
+
+
+def test_a_mac_user_is_asked_for_a_token_if_claude_code_has_no_other_login(tmp_path, monkeypatch):
+    def asks(program="claude", lines="", **environ):
+        swarm = config.parse(f'[[agents]]\nprogram = "{program}"\n[sandbox]\n{lines}'.encode(), tmp_path)
+        found = missing_access.warnings(swarm, {"HOME": str(tmp_path), **environ})
+        return "CLAUDE_CODE_OAUTH_TOKEN" in "".join(found)
+
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert not asks()
+    monkeypatch.setattr(missing_access, "sys", SimpleNamespace(platform="darwin"))
+    assert asks()
+    assert not asks("codex")
+    assert not asks(lines="enabled = false")
+    for name in ("CLAUDE_CODE_OAUTH_TOKEN", "ANTHROPIC_API_KEY", "CLAUDE_CODE_USE_BEDROCK"):
+        assert not asks(**{name: "1"})
+    script(tmp_path / ".claude/.credentials.json", "")
+    assert not asks()

@@ -199,7 +199,8 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
     Attributes:
         enabled: Whether to use the sandbox. Once a swarm has run with the sandbox, only `enabled = false`
             turns it off. Removing the section is not enough.
-        backend: The mechanism on Linux. `"auto"` uses bubblewrap, or Landlock if bubblewrap cannot start.
+        backend: The mechanism. `"auto"` uses sandbox-runtime on macOS. On Linux it uses bubblewrap, or
+            Landlock if bubblewrap cannot start.
         network: The hosts that commands can reach, as in `["pypi.org", "*.pythonhosted.org",
             "localhost:5432"]`. Agents can also reach their model.
         read: Further paths that commands can read. A path may start with `~`, or be relative to the checkout.
@@ -210,7 +211,7 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
     """
 
     enabled: bool = True
-    backend: Literal["auto", "bubblewrap", "landlock"] = "auto"
+    backend: Literal["auto", "bubblewrap", "landlock", "sandbox-runtime"] = "auto"
     network: Literal["open", "none"] | tuple[NonBlank, ...] = "open"
     read: tuple[NonBlank, ...] = ()
     write: tuple[NonBlank, ...] = ()

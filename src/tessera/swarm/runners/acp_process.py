@@ -64,7 +64,7 @@ class AcpProcess:
                 env = {**env, **granted.env, **program.env}
                 self._child = self._launcher.start(argv, env=env, stdin=pipe, stdout=pipe, stderr=stderr)
             except OSError as error:
-                raise CannotStart(f"cannot run {program.command[0]}: {error.strerror}") from error
+                raise CannotStart(f"cannot run {program.command[0]}: {error.strerror or error}") from error
             self._granted = cleanup.pop_all()
 
     async def connect(self, client: acp.Client) -> None:
@@ -94,7 +94,8 @@ class AcpProcess:
         if error.code == NOT_LOGGED_IN:
             raise CannotStart(
                 f"{self._name} is not logged in: start it once by hand to log in."
-                " With a cloud provider or a proxy, add the [sandbox] lines that `tessera up` prints"
+                " With a cloud provider, a proxy or the macOS Keychain, follow the sandbox warning that"
+                " `tessera up` prints"
             ) from error
 
     async def exit_report(self) -> str:

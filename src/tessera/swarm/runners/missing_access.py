@@ -1,14 +1,15 @@
-"""Tell the user which `[sandbox]` lines an agent program needs to reach its model."""
+"""Tell the user what a sandboxed agent program needs to reach its model."""
 
 from __future__ import annotations
 
 import json
 import os
+import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from tessera.agent_programs import PROGRAMS
+from tessera.agent_programs import PROGRAMS, claude
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.processes import program_settings
 from tessera.swarm.sandbox import variables
@@ -21,12 +22,14 @@ _AWS: Final = (
 
 
 def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield a warning if the sandbox hides cloud credentials or a proxy that the agents seem to need.
+    """Yield a warning if the sandbox hides a login, cloud credentials or a proxy that the agents seem to need.
 
     They are not passed in automatically, because they give access to more than the model.
     """
     if (sandbox := swarm.sandbox) is None or not sandbox.enabled:
         return
+    if sys.platform == "darwin" and _needs_keychain(swarm, {**environ, **swarm.workspace.env}):
+        yield claude.KEYCHAIN_ADVICE
     names, paths = _cloud_credentials(swarm, {**environ, **swarm.workspace.env})
     names += _PROXIES if sandbox.network == "open" else ()  # otherwise Tessera's own proxy connects
     visible = {*variables.inherited(environ, sandbox.env), *swarm.workspace.env}
@@ -44,6 +47,16 @@ def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
             "the sandbox hides credentials that the agents may need to reach their model. To share them with"
             f" the agents and their commands, set under [sandbox] in {FILE}:{lines}"
         )
+
+
+def _needs_keychain(swarm: Swarm, environ: Mapping[str, str]) -> bool:
+    """Return True if the swarm may run Claude Code, which has no login that a sandbox can get."""
+    blocks = list(filter(None, (*swarm.agents, swarm.review.agent)))
+    commands = [block.runs for block in blocks] + [one.program for block in blocks for one in block.fallback]
+    if all(Path(command.split()[0]).name != claude.CLAUDE.name for command in commands if command):
+        return False
+    settings = program_settings.read(claude.CLAUDE, environ)
+    return claude.needs_keychain(settings, program_settings.variables(claude.CLAUDE, settings, environ))
 
 
 def _cloud_credentials(swarm: Swarm, environ: Mapping[str, str]) -> tuple[list[str], list[str]]:

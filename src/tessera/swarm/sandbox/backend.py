@@ -23,6 +23,7 @@ class Backend(ABC):
     """An operating system mechanism for sandboxing commands, such as bubblewrap or Landlock."""
 
     name: ClassVar[str]
+    tracks_processes: ClassVar[bool] = True  # False if a sandboxed daemon can keep running unnoticed
 
     def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
         """Create a backend for the `[sandbox]` settings. `say` prints warnings for the user."""
@@ -65,6 +66,6 @@ def deferred(env: Mapping[str, str]) -> dict[str, str]:
     the sandbox. `entry.py` restores the names inside it. `env` itself is not modified.
     """
     return {
-        entry.DEFERRED + name if name.startswith(("LD_", "GCONV_PATH", "LOCPATH")) else name: value
+        entry.DEFERRED + name if name.startswith(("LD_", "DYLD_", "GCONV_PATH", "LOCPATH")) else name: value
         for name, value in env.items()
     }

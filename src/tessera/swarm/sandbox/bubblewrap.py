@@ -87,7 +87,7 @@ class Bubblewrap(Backend):
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
         """Return a command that runs `argv` in bubblewrap, with only the policy's paths mounted."""
         assert self._program is not None
-        options = [*_ISOLATION, *self._mounts(policy), "--chdir", str(policy.directory)]
+        options = [*self._options(policy), "--chdir", str(policy.directory)]
         bwrap = [self._program, *options, "--", *ENTRY]
         if policy.hosts is None:
             scope = [entry.SCOPE_SOCKETS] if self._scopes_sockets else []
@@ -126,6 +126,9 @@ class Bubblewrap(Backend):
             return f"Network: open, including this machine's loopback ports{sockets}."
         listed = "" if isinstance(network, str) or not network else f" and {', '.join(network)}"
         return f"Network: only the agent's model{listed} can be reached."
+
+    def _options(self, policy: Policy) -> list[str]:
+        return [*_ISOLATION, *self._mounts(policy)]
 
     def _mounts(self, policy: Policy) -> Iterator[str]:
         covers = [path for path in policy.with_mode(Mode.HIDDEN) if path.is_dir()]

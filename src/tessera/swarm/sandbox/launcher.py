@@ -54,6 +54,8 @@ class SandboxLauncher(Launcher):
         (program, *arguments), complete = super().command(argv, env)
         allowed = self._policy(complete, self._needed_by(program, complete))
         backend = self.sandbox.backend
+        if not backend.tracks_processes:  # assume that a daemon runs until the machine shuts down
+            self.worktree.mirror.use_during([strays.owner(), strays.identity_of(1)])
         complete = {"TMPDIR": str(backend.temporary_directory(allowed)), **complete}
         complete[home.PATH_COPY] = complete.get("PATH", "")
         confined = backend.confine(allowed, [program, *arguments], complete)

@@ -2,7 +2,8 @@
 
 All commands of a worktree share one network namespace, so they can reach each other on its loopback
 interface. Their only way out is through sockets that the worker opens in that namespace: an HTTP proxy, and a
-TCP forwarder for each loopback port on the allow list.
+TCP forwarder for each loopback port on the allow list. macOS has no namespaces, so there the proxy listens
+on the machine's own loopback interface.
 """
 
 from __future__ import annotations
@@ -59,12 +60,10 @@ class Networks:
         """Create the manager. `say` is called, from another thread, once for each blocked host."""
         self._bwrap = bwrap
         self._nsenter = os.path.abspath(shutil.which("nsenter") or "/usr/bin/nsenter")
-        self._say = say
+        self._report = _Reporter(say)
         self._resolver = resolver
         self._networks: dict[Path, _Network] = {}
         self._lock = threading.Lock()
-        self._reported: set[str] = set()
-        self._reporting = threading.Lock()
 
     def problem(self) -> str | None:
         """Return why this machine cannot limit a sandbox's network access, or None if it can.
@@ -87,10 +86,7 @@ class Networks:
         The network namespace and proxy for the worktree at `directory` are started on first use. Raise
         `OSError` if an entry is invalid, the network cannot start, or a port to forward is in use.
         """
-        try:
-            allowed = AllowList.of(entries)
-        except ValueError as error:
-            raise OSError(str(error)) from None
+        allowed = _allow_list(entries)
         with self._lock:
             if directory not in self._networks:
                 for removed in [path for path in self._networks if not path.exists()]:
@@ -106,7 +102,48 @@ class Networks:
         if network is not None:
             network.close()
 
-    def _report(self, blocked: Blocked) -> None:
+
+class LoopbackProxies:
+    """Manages an HTTP proxy on this machine's loopback interface for each worktree. Thread-safe."""
+
+    def __init__(self, say: Callable[[str], object]) -> None:
+        self._report = _Reporter(say)
+        self._proxies: dict[Path, tuple[relay.Server, Proxy, int]] = {}
+        self._lock = threading.Lock()
+
+    def route(self, directory: Path, entries: Collection[str]) -> tuple[dict[str, str], list[int]]:
+        """Return the proxy variables and loopback ports through which a command reaches `entries`."""
+        allowed = _allow_list(entries)
+        if other := next((each for each in allowed.loopback if each.host not in ("127.0.0.1", "::1")), None):
+            raise OSError(f'macOS cannot allow only {other}: list "localhost:{other.port}" in `network`')
+        with self._lock:
+            for removed in [path for path in self._proxies if not path.exists()]:
+                self._proxies.pop(removed)[0].close()  # another worker finished that worktree's task
+            if directory not in self._proxies:
+                listener = socket.create_server((PROXY.host, 0))
+                server, proxy = relay.Server(), Proxy(self._report, dict(os.environ), outbound.resolve)
+                self._proxies[directory] = server, proxy, listener.getsockname()[1]
+                server.serve(listener, proxy.handle)
+            _, proxy, port = self._proxies[directory]
+            url = f"http://{USER}:{proxy.grant(allowed)}@{PROXY.host}:{port}"
+        return _variables(url), sorted({port, *(each.port for each in allowed.loopback)})
+
+    def release(self, directory: Path) -> None:
+        """Close the proxy of the worktree at `directory`, if it has one."""
+        with self._lock:
+            if found := self._proxies.pop(directory, None):
+                found[0].close()
+
+
+class _Reporter:
+    """Reports each blocked host once. Thread-safe."""
+
+    def __init__(self, say: Callable[[str], object]) -> None:
+        self._say = say
+        self._reported: set[str] = set()
+        self._reporting = threading.Lock()
+
+    def __call__(self, blocked: Blocked) -> None:
         with self._reporting:
             if blocked.target.host in self._reported or len(self._reported) == REPORTED_HOSTS_MAX:
                 return
@@ -151,6 +188,13 @@ class _Network:
             forward = functools.partial(_forward, _forwarded(endpoint, allowed), allowed)
             self._server.serve(listener, self._proxy.handle if endpoint == PROXY else forward)
         self._listening.update(endpoints)
+
+
+def _allow_list(entries: Collection[str]) -> AllowList:
+    try:
+        return AllowList.of(entries)
+    except ValueError as error:
+        raise OSError(str(error)) from None
 
 
 def _variables(proxy_url: str) -> dict[str, str]:

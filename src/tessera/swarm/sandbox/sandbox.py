@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
@@ -13,9 +14,11 @@ from tessera.swarm import config
 from tessera.swarm.sandbox.backend import Backend
 from tessera.swarm.sandbox.bubblewrap import Bubblewrap
 from tessera.swarm.sandbox.landlock import Landlock
+from tessera.swarm.sandbox.runtime.linux import LinuxRuntime
+from tessera.swarm.sandbox.runtime.macos import MacRuntime
 from tessera.swarm.sandbox.wrapper import Wrapper
 
-BACKENDS: Final[tuple[type[Backend], ...]] = (Bubblewrap, Landlock)  # in order of preference
+BACKENDS: Final[tuple[type[Backend], ...]] = (Bubblewrap, Landlock)  # Linux's, in order of preference
 TURN_OFF: Final = (
     "To run agents with all of your own permissions instead, set `enabled = false` under [sandbox]."
 )
@@ -57,12 +60,11 @@ class Sandbox:
         if settings is None or not settings.enabled:
             return None
         problems = []
-        for kind in (Wrapper,) if settings.wrapper else BACKENDS:
-            if settings.wrapper or settings.backend in ("auto", kind.name):
-                backend = kind(settings, say)
-                if (problem := backend.problem()) is None:
-                    return cls(backend)
-                problems.append(f"{kind.name}: {problem}")
+        for kind in _candidates(settings):
+            backend = kind(settings, say)
+            if (problem := backend.problem()) is None:
+                return cls(backend)
+            problems.append(f"{kind.name}: {problem}")
         raise SandboxUnavailable(problems)
 
     def hide(self, paths: Iterable[Path]) -> None:
@@ -78,3 +80,14 @@ class Sandbox:
             "Environment: only locale, toolchain and model variables are passed in.",
             *(f"Also {how}: {', '.join(names)}." for how, names in exceptions.items() if names),
         ]
+
+
+def _candidates(settings: config.Sandbox) -> Sequence[type[Backend]]:
+    """Return the backends that the settings allow on this system, in order of preference."""
+    is_mac = sys.platform == "darwin"
+    if settings.wrapper:
+        return [Wrapper]
+    if settings.backend == "auto":
+        return [MacRuntime] if is_mac else BACKENDS
+    kinds: list[type[Backend]] = [*BACKENDS, MacRuntime if is_mac else LinuxRuntime]
+    return [kind for kind in kinds if kind.name == settings.backend]

@@ -17,6 +17,10 @@ SYSTEM: Final = (
     *("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32", "/etc", "/opt", "/sys"),
     *("/nix", "/gnu", "/snap", "/run/current-system"),
     *("/var/lib/gems", "/var/cache/fontconfig", "/etc/resolv.conf"),  # the last is often a link into /run
+    # macOS. /System/Volumes/Data leads to the user's files, and /Library has keychains and application data.
+    *("/System/Library", "/System/Cryptexes", "/System/Volumes/Preboot/Cryptexes", "/Applications/Xcode.app"),
+    *("/Library/Apple", "/Library/Developer", "/Library/Frameworks", "/Library/Java", "/private/var/select"),
+    *("/Library/Preferences/com.apple.dt.Xcode.plist", "/private/var/db/dyld", "/private/var/db/timezone"),
 )
 # Version managers and user-level installations, relative to the home directory.
 IN_HOME: Final = (
@@ -50,7 +54,7 @@ CREDENTIALS: Final = (
     *(".ssh", ".gnupg", ".netrc", ".git-credentials", ".aws", ".azure", ".kube", ".docker", ".pgpass"),
     *(".config/gcloud", ".config/gh", ".config/glab-cli", ".config/tea", ".config/git/credentials"),
     *(".npmrc", ".pypirc", ".cargo/credentials", ".cargo/credentials.toml", ".local/share/keyrings"),
-    ".claude.json",
+    *(".claude.json", "Library/Keychains"),
 )
 _PREFIX_SIGNS: Final = ("lib", "libexec", "pyvenv.cfg", "conda-meta")
 _SYSTEM_PROGRAMS: Final = ("/usr/bin", "/usr/sbin", "/bin", "/sbin")

@@ -1,0 +1,1 @@
+"""The sandbox-runtime backend, on macOS and Linux. docs/security.md lists its limits."""

@@ -1,0 +1,85 @@
+"""The sandbox-runtime backend on macOS, where the library produces a Seatbelt profile."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+from tessera.swarm import config
+from tessera.swarm.processes.launcher import Command
+from tessera.swarm.sandbox.backend import ENTRY, Backend, deferred
+from tessera.swarm.sandbox.network import LoopbackProxies
+from tessera.swarm.sandbox.policy import Policy
+from tessera.swarm.sandbox.runtime import library, probes
+
+SANDBOX_EXEC: Final = "/usr/bin/sandbox-exec"
+_DEVICES: Final = "null|zero|u?random|tty|ptmx|dtracehelper|stdin|stdout|stderr|fd|fd/[0-9]+"
+_TERMINALS: Final = '(regex #"^/dev/ttys")'
+# The library has no settings for these rules. Its `allowPty` would expose all of the user's terminals.
+_RULES: Final = (
+    "(allow file-read-metadata (vnode-type SYMLINK))",  # such as /tmp; a link's target has its own rule
+    f'(allow file-read* file-write-data file-ioctl (regex #"^/dev/({_DEVICES})$"))',
+    "(allow pseudo-tty)",
+    f"(allow file-read-metadata file-ioctl {_TERMINALS})",
+    f'(allow file-read* file-write* (require-all {_TERMINALS} (extension "com.apple.sandbox.pty")))',
+)
+_RESOLVER: Final = "/private/var/run/mDNSResponder"
+
+
+class MacRuntime(Backend):
+    """Sandboxes commands with sandbox-runtime's Seatbelt profile, and Tessera's network filter."""
+
+    name = library.NAME
+    tracks_processes = False
+
+    def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
+        super().__init__(settings, say)
+        self._proxies = LoopbackProxies(say)
+
+    @cached_property
+    def _package(self) -> Path:
+        return library.find()
+
+    def problem(self) -> str | None:
+        """Return why sandbox-runtime is unusable or unsafe on this machine, or None if it works."""
+        return probes.problem(self)
+
+    def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:
+        """Return a command that runs `argv` under a Seatbelt profile for the policy."""
+        grants, is_open = dict(policy.grants()), policy.hosts is None
+        *_, profile = library.command_prefix(
+            self._package,
+            "MacOS",
+            grants,
+            needsNetworkRestriction=True,  # otherwise every Unix socket is reachable, including Docker's
+            allowUnixSockets=[*grants, *([_RESOLVER] if is_open else [])],
+            allowLocalBinding=is_open,  # this also opens every loopback port
+            enableWeakerNetworkIsolation=is_open,  # the system's certificate verifier, which fetches URLs
+            allowMachLookup=["com.apple.SystemConfiguration.*"] if is_open else [],
+        )
+        addresses = ["*:*"]
+        if policy.hosts is not None:
+            variables, ports = self._proxies.route(policy.directory, policy.hosts)
+            env, addresses = {**env, **variables}, [f"localhost:{port}" for port in ports]
+        protocol = "ip" if is_open else "tcp"
+        outbound = (f'(allow network-outbound (remote {protocol} "{address}"))' for address in addresses)
+        profile = "\n".join([profile, *_RULES, *outbound])
+        return Command([SANDBOX_EXEC, "-p", profile, *ENTRY, *argv], deferred(env))
+
+    def release(self, directory: Path) -> None:
+        """Stop the network proxy of the worktree at `directory`."""
+        super().release(directory)
+        self._proxies.release(directory)
+
+    def describe(self) -> list[str]:
+        """Return short sentences for the user about what Seatbelt does and does not enforce."""
+        return [
+            "Files: only the workspace and caches are writable, and only the system and toolchains readable.",
+            "Temporary files: /tmp is denied, so programs must use $TMPDIR.",
+            "Not enforced: other processes are visible, and a daemon can outlive its task, still confined.",
+            "Network: open, including services on this machine."
+            if self.settings.network == "open"
+            else "Network: only the agent's model and the listed hosts. Commands cannot listen on ports.",
+        ]

@@ -1,0 +1,169 @@
+"""What sandbox-runtime refuses, and its macOS profile. test_sandbox.py runs the probes under it."""
+
+import json
+import os
+import re
+import signal
+import socket
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from urllib.parse import urlsplit
+
+import pytest
+
+from tessera.swarm import config
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.init import sandbox as init
+from tessera.swarm.sandbox.outbound import basic_credentials
+from tessera.swarm.sandbox.policy import Mode, Policy
+from tessera.swarm.sandbox.runtime import library, macos, probes
+from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
+from tessera.swarm.workspace.workspaces import Workspaces
+from tests.support.waiting import until
+from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS, is_unlocked
+from tests.swarm.test_sandbox import base  # noqa: F401
+from tests.swarm.test_sandbox_backends import DAEMON, backend, policy_for, start
+
+
+@pytest.fixture(autouse=True)
+def installed(monkeypatch):
+    monkeypatch.setenv("PATH", str(RUNTIME_PROGRAMS), prepend=os.pathsep)
+
+
+@pytest.fixture
+def work(request):
+    """A workspace outside /dev/shm."""
+    return request.getfixturevalue("base")
+
+
+@pytest.fixture
+def sandbox_exec(work, monkeypatch):
+    """Select the macOS backend, with a stand-in for `sandbox-exec` that confines nothing."""
+    program = work / "sandbox-exec"
+    program.write_text('#!/bin/sh\nshift 2; exec "$@"')
+    program.chmod(0o755)
+    monkeypatch.setattr(macos, "SANDBOX_EXEC", str(program))
+    monkeypatch.setattr("tessera.swarm.sandbox.sandbox.sys", SimpleNamespace(platform="darwin"))
+    return program
+
+
+def test_a_sandbox_that_leaks_is_refused(sandbox_exec):
+    with pytest.raises(SandboxUnavailable) as refusal:
+        backend(network="none")
+
+    for leak in (*probes._FORBIDDEN, "a port that `network` does not list"):
+        assert leak in str(refusal.value)
+    assert init.plan(None, ()).backend is None
+
+
+@pytest.mark.parametrize(
+    ("script", "cause"), [("exit 0", "could not write in its"), ("echo syntax >&2; exit 65", "65 .syntax")]
+)
+def test_a_sandbox_that_runs_nothing_is_refused(sandbox_exec, script, cause):
+    sandbox_exec.write_text(f"#!/bin/sh\n{script}")
+    with pytest.raises(SandboxUnavailable, match=cause):
+        backend()
+
+
+def test_a_single_leak_is_found_on_linux(monkeypatch):
+    def without_exceptions(policy):
+        return ((path, mode) for path, mode in policy.paths.items() if mode is not Mode.HIDDEN)
+
+    monkeypatch.setattr(Policy, "grants", without_exceptions)
+    with pytest.raises(SandboxUnavailable, match=r"could read a secret in a readable directory\."):
+        backend(backend=library.NAME)
+
+
+def test_a_missing_or_unsupported_version_is_refused(sandbox_exec, work, monkeypatch):
+    (work / "dist").mkdir()
+    monkeypatch.setenv("PATH", str(work / "dist"))
+    with pytest.raises(SandboxUnavailable, match=f"not installed.*{library.INSTALL}"):
+        backend()
+
+    (work / "dist/srt").touch(0o755)
+    (work / "package.json").write_text(json.dumps({"name": library.PACKAGE, "version": "0.0.1"}))
+    with pytest.raises(SandboxUnavailable, match=f"0.0.1 is not supported.*{library.INSTALL}"):
+        backend()
+    assert library.INSTALL in (Path(__file__).parents[2] / "docs/security.md").read_text()
+
+
+def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec, project, monkeypatch):
+    monkeypatch.setattr(probes, "problem", lambda _: None)
+    assert init.plan(None, ()).backend == "sandbox-runtime"
+    repository = Repository(project.path)
+    workspaces = Workspaces(repository, config.Workspace(), print, Sandbox.open(config.Sandbox(), print))
+    worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
+
+    assert workspaces.launcher(worktree).run("true", env={}, timeout=120).ok
+
+    workspaces.release(worktree)
+    with worktree.mirror.files_for("add", worktree.path) as directory:
+        assert directory != worktree.path
+
+
+def test_a_path_that_it_cannot_express_is_refused(work):
+    runtime = backend(backend=library.NAME)
+    for path, cause in ((work / "a*", "rename it"), (Path("/dev/shm/a"), "in /dev")):
+        with pytest.raises(OSError, match=cause):
+            runtime.confine(Policy(work, work, {path: Mode.WRITE}, {}, None), ["true"], {})
+    runtime.release(work)
+
+
+def test_servers_signals_and_unusual_paths_work(work):
+    runtime, directory = backend(backend=library.NAME), work / """it's "$é" \\ !"""
+    directory.mkdir()
+    allowed = policy_for(directory, [(work, Mode.READ)])
+    reader, writer = os.pipe()
+    script = f"{DAEMON}; trap 'exit 7' TERM; : > ready; while :; do sleep 0.05; done"
+    with (
+        open(reader) as pipe,
+        open(writer, "w"),
+        start(runtime, allowed, script, stdin=pipe, stderr=subprocess.DEVNULL) as process,
+    ):
+        until((directory / "ready").exists)
+        process.signal(signal.SIGTERM)
+        assert process.exit_code() == 7
+        assert not is_unlocked(directory / "lock")
+    runtime.release(directory)
+
+
+def test_the_macos_profile_allows_only_the_policys_paths_and_sockets(work):
+    for name in ("public", "secret/own"):
+        (work / name).mkdir(parents=True)
+    own = work / "secret/own"
+    allowed = Policy(own, own, {work: Mode.READ, own.parent: Mode.HIDDEN, own: Mode.WRITE}, {}, None)
+
+    argv, env = macos.MacRuntime(config.Sandbox(), print).confine(allowed, ["true"], {"DYLD_X": "dummy"})
+
+    def paths(rule):
+        rules = [each for each in argv[2].split("\n(") if each.startswith(rule)]
+        return re.findall(r'subpath "(.*?)"', "".join(rules).replace(str(work), ""))
+
+    assert paths("deny file-read*") == ["/"]
+    assert paths("allow file-read*") == ["/public", "/secret/own"]
+    assert paths("allow file-write*") == ["/secret/own"]
+    assert paths("allow network-outbound") == ["/public", "/secret/own", "/private/var/run/mDNSResponder"]
+    assert "(allow network*)" not in argv[2]
+    assert "DYLD_X" not in env
+
+
+def test_the_macos_profile_leads_only_to_listed_ports_and_the_proxy(work):
+    reports = []
+    runtime = macos.MacRuntime(config.Sandbox(network="none"), reports.append)
+    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
+        listed, unlisted = first.getsockname()[1], second.getsockname()[1]
+        argv, env = runtime.confine(replace(policy_for(work), hosts=(f"localhost:{listed}",)), ["true"], {})
+        proxy = urlsplit(env["HTTPS_PROXY"])
+        request = b"CONNECT 127.0.0.1:%d HTTP/1.1\r\nHost: x\r\nProxy-Authorization: %s\r\n\r\n"
+        for port, status in ((listed, b"200"), (unlisted, b"403")):
+            with socket.create_connection((proxy.hostname, proxy.port)) as client:
+                client.sendall(request % (port, basic_credentials(proxy.username, proxy.password)))
+                assert client.recv(12, socket.MSG_WAITALL).endswith(status)
+        runtime.release(work)
+
+    addresses = re.findall(r'\((?:remote|local) \w+ "(.*?)"', argv[2])
+    assert set(addresses) == {f"localhost:{listed}", f"localhost:{proxy.port}"}
+    assert not re.search("mDNSResponder|trustd", argv[2])
+    assert len(reports) == 1
