@@ -19,7 +19,7 @@ install = $(BIN)/uv pip install --quiet --python $(BIN)/python $(2) -c constrain
 
 ##@ Tools
 
-test-tools: system-programs .venv/axe .venv/mermaid/$(MERMAID_VERSION) typescript agent-programs cloudflare forges pgbouncer sandbox-runtime  ## install everything that the tests use
+test-tools: system-programs .venv/axe .venv/mermaid/$(MERMAID_VERSION) typescript agent-programs cloudflare forges pgbouncer  ## install everything that the tests use
 
 system-programs:
 	$(REQUIRE) git git-crypt git-lfs ssh-keygen tmux vim nano less cargo cmake bwrap chromium postgresql node npm micromamba
@@ -39,7 +39,7 @@ browser: .venv/dev .venv/axe chromium
 
 typescript: .venv/dev .venv/typescript
 
-agent-programs: .venv/agents/installed
+agent-programs: .venv/agents/installed sandbox-runtime
 
 sandbox-runtime: .venv/sandbox-runtime/$(SANDBOX_RUNTIME_VERSION)
 

@@ -11,6 +11,7 @@ import pytest
 
 import tessera
 from tessera.swarm.runners.live import listing
+from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS
 from tests.system.agents.homes import Home
 from tests.system.agents.live_scenes import Swarm, set_sandbox
 from tests.system.agents.model import Model
@@ -22,6 +23,7 @@ PROGRAMS = ["claude", "codex", "opencode"]
 SANDBOXES = {
     "bubblewrap": 'backend = "bubblewrap"\nnetwork = "none"',
     "open-network": 'backend = "bubblewrap"\nnetwork = "open"',
+    "sandbox-runtime": 'backend = "sandbox-runtime"\nnetwork = "open"',
     "landlock": 'backend = "landlock"\nnetwork = "open"',
 }
 
@@ -40,6 +42,7 @@ def sandboxed(program: str, sandbox: str, *options: str) -> Iterator[Swarm]:
     """Yield a swarm that is not started yet."""
     with closing(Model(say("Understood."))) as model, closing(Home(model)) as home:
         home.env |= {"TESSERA_PORT": "0", "DUMMY_SECRET": "leaked"}
+        home.env["PATH"] += f":{RUNTIME_PROGRAMS}"
         home.run("tessera", "init", "--agent", program, "--count", "1", *options)
         set_sandbox(home, SANDBOXES[sandbox])
         with tessera.open(str(home.project / "tessera.db")) as store:

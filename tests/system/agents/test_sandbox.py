@@ -12,6 +12,7 @@ import pytest
 import tessera
 from tessera.swarm.blockers import NEEDS_ANSWER
 from tests.support.long_runs import LONG
+from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS
 from tests.system.agents import ordinary_user, project_settings, test_models
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
@@ -45,6 +46,7 @@ SANDBOXES = [("ordinary", "bubblewrap", "none")]
 if LONG:
     SANDBOXES += [("current", "bubblewrap", "none"), *((user, "bubblewrap", "open") for user in USERS)]
     SANDBOXES += [(user, "landlock", "open") for user in USERS]
+    SANDBOXES += [("ordinary", "sandbox-runtime", "none")]
 
 
 @pytest.fixture
@@ -108,6 +110,7 @@ def test_tasks_land_without_questions(own_home: Home, user: str, backend: str, n
     project_settings.add(home)
     home.configure("api/.claude/settings.local.json", sandbox={"enabled": True})
     home.env["OPENCODE_CONFIG_CONTENT"] = test_models.SECOND_OPENCODE_MODEL
+    home.env["PATH"] += f":{RUNTIME_PROGRAMS}"
     home.env["GH_TOKEN"] = "a-dummy-secret"
     agents = "".join(
         f'[[agents]]\nprogram = "{name}"\nqueue = "{name}"\nmodel = "{MODELS[name][0]}"\n'

@@ -22,7 +22,7 @@ _AWS: Final = (
 
 
 def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
-    """Yield a warning if the sandbox hides a login, cloud credentials or a proxy that the agents seem to need.
+    """Yield a warning if the sandbox hides a login, cloud credentials or a proxy that agents seem to need.
 
     They are not passed in automatically, because they give access to more than the model.
     """
