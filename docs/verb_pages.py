@@ -101,11 +101,16 @@ def _operation(row: Row) -> list[str]:
         wide = " in the `all` tool set" if row.tool == "wide" else ""
         lines += [f"Available as an [MCP tool](guides/mcp.md){wide}.", ""]
     if fields:
-        lines += [_fields(row, fields, docstring.args), ""]
+        lines += [_fields(row, row.ask, fields, docstring.args), ""]
     for field in fields:
         part = _listed_model(field.type)
         if part is not None and part not in {other.ask for other in SURFACE.values()}:
-            lines += [f"Each {part.__name__} has:", "", _fields(row, msgspec.structs.fields(part), {}), ""]
+            lines += [
+                f"Each {part.__name__} has:",
+                "",
+                _fields(row, part, msgspec.structs.fields(part), {}),
+                "",
+            ]
     if row.body == "bytes":
         lines += ["The request body is the content to store.", ""]
     if row.header is not None:
@@ -172,13 +177,18 @@ def _doc(thing: object) -> str:
     return " ".join((inspect.getdoc(thing) or "").split())
 
 
-def _fields(row: Row, fields: tuple[msgspec.structs.FieldInfo, ...], descriptions: Mapping[str, str]) -> str:
+def _fields(
+    row: Row,
+    model: type[models.Model],
+    fields: tuple[msgspec.structs.FieldInfo, ...],
+    descriptions: Mapping[str, str],
+) -> str:
     rows = [
         (
             f"`{field.name}`",
             _request_type(row, field),
             _default(row, field),
-            descriptions.get(field.name) or text_of(row.ask, field.name),
+            descriptions.get(field.name) or text_of(model, field.name),
         )
         for field in fields
     ]

@@ -846,10 +846,7 @@ class Results(Answer, frozen=True):
 
 
 class Child(Model, frozen=True):
-    """A child task to create. Omitted fields are inherited from the parent.
-
-    `after` lists the indexes of earlier children that this child depends on.
-    """
+    """A child task to create. Omitted fields are inherited from the parent."""
 
     brief: Document
     kind: Name | None = None
@@ -858,6 +855,7 @@ class Child(Model, frozen=True):
     priority: Priority | None = None
     task_id: TaskId | None = None
     after: Annotated[list[int], Meta(max_length=limits.CHILDREN_PER_SPLIT_MAX)] = []
+    """The indexes of earlier children that this child depends on."""
     title: Title | None = None
     # if both `uses` and `alone` are omitted, the parent's resources are inherited
     uses: Resources | None = None

@@ -206,3 +206,12 @@ def _run(page: Path, tmp_path: Path, env: dict[str, str]) -> None:
     )
 
     assert (ran.returncode, re.sub(r"(?m)^worker \S+ started \(.*\)\n", "", ran.stderr)) == (0, "")
+
+
+def test_a_nested_field_has_its_own_description() -> None:
+    """A child's `after` is not the cursor of the same name."""
+    rows = re.findall(
+        r"^\| `after` \| list .*", (ROOT / "docs/verbs.md").read_text(encoding="utf-8"), re.MULTILINE
+    )
+    assert rows
+    assert all("earlier children" in row for row in rows)
