@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -187,3 +188,24 @@ def test_an_ordinary_key_is_told_what_to_run(tmp_path: Path, caplog: pytest.LogC
             "tessera limits define q --kind tick",
             "tessera schedules remove q.tick",
         ]
+
+
+@pytest.mark.parametrize("style", ["async", "sync"])
+def test_a_map_creates_a_missing_queue(tmp_path, style):
+    with closing(tessera.App(tmp_path / "store.db")) as app:
+
+        @app.task
+        def double(number: int) -> int:
+            return 2 * number
+
+        async def flow(context: tessera.TaskContext) -> list[int]:
+            return await context.map(double.options(queue="other"), [1, 2])
+
+        def sync_flow(context: tessera.SyncTaskContext) -> list[int]:
+            return context.map(double.options(queue="other"), [1, 2])
+
+        handle = app.task(flow if style == "async" else sync_flow).enqueue()
+        app.worker().run(once=True)
+        assert app.store.counts().queues["other"].ready == 2
+        app.worker(queues=[*app.queues, "other"]).run(drain=True)
+        assert handle.result(timeout=0) == [2, 4]

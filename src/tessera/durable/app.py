@@ -537,10 +537,10 @@ class App:
             served, parallel=parallel, grace_seconds=grace_seconds, listener=NoticeLog(self._notices, served)
         )
 
-    def _store_setup(self) -> StoreSetup:
+    def _store_setup(self, store: Tessera | None = None) -> StoreSetup:
         owner = f"{module_name(self._module).rpartition('.')[2]} (queue {self._queue})"
         return StoreSetup(
-            self.store, owner, self._settings, self._declarations.values(), self._limits.values()
+            store or self.store, owner, self._settings, self._declarations.values(), self._limits.values()
         )
 
     def _signature(self, task: Declaration) -> Signature:

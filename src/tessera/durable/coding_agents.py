@@ -325,6 +325,8 @@ class _SwarmTask:
     name: str
     spec: dict[str, Any]
 
+    _create_queue = None  # only a swarm creates its agents' queues
+
     def child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         return dict(self.spec)
 

@@ -372,6 +372,7 @@ class BaseContext:
         except values.InvalidValue as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
         wait = Children(task.name, specs, Inputs.of_data([task._arguments(*each) for each in calls]))
+        wait.create_queue = task._create_queue
         return self._placed(wait, partial(self._calls.waits.family.name_as_legacy, wait))
 
     def _results(self, task: Task[..., Any], wait: Children, entry: Entry, return_exceptions: bool) -> Any:

@@ -22,6 +22,7 @@ from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.options import CallOptions
 from tessera.durable.stored import results
 from tessera.durable.usage import idempotency_key
+from tessera.library import Tessera
 from tessera.queue import titles
 
 if TYPE_CHECKING:
@@ -386,9 +387,12 @@ class Task(Generic[P, R]):
             try:
                 task_ids += self._enqueue(batch)
             except NotFound:
-                self._app._store_setup().create_queue(batch[0]["queue"])
+                self._create_queue(self._app.store)
                 task_ids += self._enqueue(batch)
         return [Handle(self, task_id) for task_id in task_ids]
+
+    def _create_queue(self, store: Tessera) -> None:
+        self._app._store_setup(store).create_queue(self._fields["queue"])
 
     def _enqueue(self, batch: list[dict[str, Any]]) -> list[str]:
         store = self._app.store

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from tessera import models
@@ -15,6 +15,7 @@ from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.history.log import History, Record
 from tessera.durable.inputs import Inputs
+from tessera.library import Tessera
 
 REJECTED: Final = "\n\nThe previous answer was not accepted: "
 
@@ -139,6 +140,7 @@ class Children(Wait):
 
     Attributes:
         specs: The children's fields, as for `update_waits`.
+        create_queue: Creates the children's queue in a store, if it is missing.
         ids: The children's ids, once they are known.
         is_created: True if the children are believed to exist in the store.
         was_sent: True if this run has asked the store to create them.
@@ -148,6 +150,7 @@ class Children(Wait):
     def __init__(self, name: str, specs: list[dict[str, Any]], inputs: Inputs) -> None:
         super().__init__("children", name, inputs)
         self.specs = specs
+        self.create_queue: Callable[[Tessera], None] | None = None
         self.ids: list[str] = []
         self.is_created = self.was_sent = False
         self.legacy_outcomes: Mapping[str, Any] = {}

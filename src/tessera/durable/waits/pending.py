@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -129,11 +130,15 @@ class PendingWaits:
         if groups := [group for group, end in ends if isinstance(end, events.Abandoned)]:
             await self.send(cancel=groups)
 
-    async def send(self, **fields: Any) -> models.Waits:
-        """Call `update_waits` for this task."""
+    async def send(self, groups: Iterable[Children] = (), /, **fields: Any) -> models.Waits:
+        """Call `update_waits` for this task, creating the queues of `groups` if one is missing."""
         held = self._execution.held
+        update = partial(held.link.store.update_waits, held.lease.task_id, **fields)
         try:
-            return await held.request(partial(held.link.store.update_waits, held.lease.task_id, **fields))
+            with suppress(errors.NotFound):
+                return await held.request(update)
+            await held.request(lambda _: asyncio.to_thread(self._create_queues, groups))
+            return await held.request(update)
         except (errors.InvalidRequest, errors.NotFound) as error:
             kinds = {child.get("kind") for child in fields.get("children", ())}
             if isinstance(error, errors.NotFound) and CALL_KIND in kinds:
@@ -146,6 +151,11 @@ class PendingWaits:
                 "Correct that, then run `tessera retry`",
                 retry=False,
             ) from None
+
+    def _create_queues(self, groups: Iterable[Children]) -> None:
+        by_queue = {wait.specs[0]["queue"]: wait.create_queue for wait in groups if wait.specs}
+        for create in filter(None, by_queue.values()):
+            create(self._execution.worker.store)
 
     async def _prepare(self, waits: Iterable[Wait]) -> dict[str, Any]:
         """Create and cancel children, and return the fields that list `waits`."""
@@ -161,7 +171,7 @@ class PendingWaits:
             await self._execution.journal.flush()
         groups = [wait for wait in waits if isinstance(wait, Children)]
         for batch in _batches(groups):
-            await self.send(children=batch)
+            await self.send(groups, children=batch)
         questions = [self._question(wait) for wait in waits if isinstance(wait, Question)]
         mailboxes = [
             {"name": name, "after": history.received.get(name, 0), "schema": values.schema_of(wait.hint)}
