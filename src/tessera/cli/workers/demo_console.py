@@ -23,7 +23,7 @@ from tessera.cli.common import options, text_layout
 from tessera.cli.review import lookup, views
 from tessera.core import service_address
 from tessera.core.child_process import ChildProcess
-from tessera.core.errors import InvalidState, NotFound
+from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.runtime import real_runtime
 from tessera.demo import agent, scratch
 from tessera.library import Tessera
@@ -106,7 +106,6 @@ class Console:
         self._is_interactive = is_interactive
         self._is_paced = is_paced
         self._partial_line = ""
-        self._is_ready = False
         self._has_invited = False
 
     def follow(self) -> bool:
@@ -115,7 +114,7 @@ class Console:
         Return True if every task's branch was merged.
         """
         url = str(self._place.store)
-        while not self._is_ready:
+        while not self._has_tasks():
             self.show_output()
             if not self._continues():
                 return False
@@ -142,9 +141,14 @@ class Console:
         """Print the new lines from `tessera up`."""
         *lines, self._partial_line = (self._partial_line + self._log.read()).split("\n")
         for line in lines:
-            self._is_ready |= line.startswith(STARTED)
             if not _HINT.search(line):
                 click.echo(line)
+
+    def _has_tasks(self) -> bool:
+        """Return True once `tessera up` has created the store and added the whole plan."""
+        with suppress(TesseraError), options.opened(str(self._place.store), None, makes=False) as store:
+            return len(list(task_status.of_queue(store, DEFAULT_QUEUE))) >= len(agent.SCRIPT["tasks"])
+        return False
 
     def _continues(self) -> bool:
         """Sleep for one poll interval, then return True if the demo should keep running.
