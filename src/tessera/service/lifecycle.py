@@ -156,7 +156,7 @@ class _ServiceRunner(Struct, frozen=True):
         listeners = [create_listener(self.settings.host, self.settings.port)]
         if self.settings.metrics_port is not None:
             listeners.append(
-                _listener(LOOPBACK_ADDRESS, self.settings.metrics_port, "TESSERA_METRICS_PORT: ")
+                _listen(_listener(LOOPBACK_ADDRESS, self.settings.metrics_port, "TESSERA_METRICS_PORT: "))
             )
         engine = await self._open_store(loop)
         if engine is None:
