@@ -40,7 +40,6 @@ from tessera.service.mcp import ALLOW, PATHS, Mcp
 from tessera.service.mcp_calls import Calls
 from tessera.service.metrics import GONE, OK, Metrics
 from tessera.service.notifier import LOG, Notifier
-from tessera.service.pages import base_path
 from tessera.service.pages.routes import Pages
 from tessera.service.prometheus import GaugeSource, PrometheusExporter
 from tessera.service.public_documents import DOCUMENT_PATHS, check_read_method, serve_document
@@ -185,7 +184,7 @@ class Service:
             if (page := self._pages.find(path)) is not None:
                 request.route = page[0].template
                 address = self._edge.address(request)
-                return base_path.applied(request, await self._pages.handle(request, *page, address))
+                return await self._pages.handle(request, *page, address)
             check_no_key_in_query(request.query)
             raise NotFound("this path does not exist; see /docs for the available routes")
         route, path_params = found

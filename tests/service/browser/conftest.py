@@ -8,10 +8,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Literal
+from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
+from playwright.sync_api import Browser, BrowserContext, Page, Response, expect, sync_playwright
 
+from tessera.service.pages.sessions import split_prefix
 from tests.service.browser.sample import fill
 from tests.service.running import HOST, RunningService, serving
 
@@ -84,6 +86,12 @@ def sign_in(page: Page, key: str) -> None:
     page.keyboard.type(key)
     page.keyboard.press("Enter")
     page.get_by_role("button", name="Sign out").wait_for()
+
+
+def visit(page: Page, path: str) -> Response | None:
+    """Open a page under the session's path prefix, if there is one."""
+    prefix, _ = split_prefix(urlsplit(page.url).path)
+    return page.goto(prefix + path)
 
 
 def show_as(page: Page, width: int, scheme: Scheme) -> None:

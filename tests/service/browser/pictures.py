@@ -9,7 +9,7 @@ from typing import Any
 
 from playwright.sync_api import Browser, Page, expect
 
-from tests.service.browser.conftest import chromium, sign_in
+from tests.service.browser.conftest import chromium, sign_in, visit
 from tests.service.browser.sample import fill
 from tests.service.running import HOST, serving
 
@@ -54,7 +54,7 @@ def _take_screenshots(
 
 
 def _picture(page: Page, path: str) -> bytes:
-    response = page.goto(path)
+    response = visit(page, path)
     assert response is not None
     assert response.ok, path
     expect(page.get_by_text("Statistics are still being computed")).to_have_count(0, timeout=60_000)

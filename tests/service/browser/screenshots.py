@@ -8,7 +8,7 @@ from pathlib import Path
 
 from playwright.sync_api import expect
 
-from tests.service.browser.conftest import VARIANTS, chromium, show_as, sign_in
+from tests.service.browser.conftest import VARIANTS, chromium, show_as, sign_in, visit
 from tests.service.browser.sample import fill
 from tests.service.running import HOST, serving
 
@@ -28,7 +28,7 @@ def main() -> None:
         page.goto("/admin")
         sign_in(page, service.admin)
         for path in options.paths:
-            page.goto(path)
+            visit(page, path)
             expect(page.get_by_text("Statistics are still being computed")).to_have_count(0, timeout=60_000)
             for width, scheme in VARIANTS if options.all else VARIANTS[:2]:
                 show_as(page, width, scheme)

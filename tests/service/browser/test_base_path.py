@@ -5,6 +5,7 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import httpx
 from playwright.sync_api import expect
 
 from tests.service.browser.conftest import sign_in
@@ -35,10 +36,45 @@ def test_signing_in_and_live_updates(service, open_page):
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         page = open_page(f"http://127.0.0.1:{proxy.server_port}/tessera/work")
         sign_in(page, service.admin)
+        page.goto(f"http://127.0.0.1:{proxy.server_port}/tessera/work", wait_until="commit")
         parked(service, service.queue("asking"), "Under a path?")
         expect(page.get_by_text("Under a path?").first).to_be_visible()
         page.close()
         proxy.shutdown()
 
-    assert any(path.startswith("/tessera/admin/live") for path in paths)
+    assert any("/admin/live" in path for path in paths)
     assert [path for path in paths if not path.startswith("/tessera/")] == []
+
+
+def test_another_server_on_the_host_gets_no_access(service, open_page):
+    """It receives the cookie, but not the session's path. Plain links still work in the browser."""
+    received = []
+
+    class Neighbour(BaseHTTPRequestHandler):
+        def do_GET(self):
+            received.append(self.headers)
+            self.send_response_only(200)
+            self.end_headers()
+
+    page = open_page("/admin")
+    sign_in(page, service.admin)
+    secret = page.url.split("/")[3]
+    with ThreadingHTTPServer(("127.0.0.1", 0), Neighbour) as neighbour:
+        threading.Thread(target=neighbour.serve_forever, daemon=True).start()
+        with page.expect_navigation():
+            page.evaluate(f"location.assign('http://127.0.0.1:{neighbour.server_port}/')")
+        neighbour.shutdown()
+
+    headers = {"cookie": received[0]["cookie"]}
+    with httpx.Client(base_url=f"http://127.0.0.1:{service.port}", headers=headers, verify=False) as http:
+        for path in ("/", "/admin/keys", "/admin/live", "/work", f"/~{'0' * 20}/admin"):
+            response = http.get(path)
+            assert response.status_code == 401
+            assert secret not in f"{response.text} {response.headers}"
+        assert http.post("/admin/sign-out", data={"form": ""}).status_code == 401
+        assert http.get(f"/{secret}/admin/keys").status_code == 200
+    assert secret not in str(received[0]) + service.log.read_text()
+    for link in ("/admin/tasks?state=dead", f"/~{'0' * 20}/admin/tasks?state=dead"):
+        page.goto(link, wait_until="commit")
+        expect(page).to_have_url(f"/{secret}/admin/tasks?state=dead")
+        page.get_by_role("button", name="Sign out").wait_for()

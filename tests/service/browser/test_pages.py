@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 import tessera
-from tests.service.browser.conftest import VARIANTS, WAIT_MS, show_as, sign_in, violations
+from tests.service.browser.conftest import VARIANTS, WAIT_MS, show_as, sign_in, violations, visit
 from tests.service.browser.sample import DEATHS
 from tests.service.pages.test_sign_in_links import run
 from tests.service.pages.ui_client import parked
@@ -90,7 +90,7 @@ def test_pages_are_accessible(
     found = {"sign-in": violations(page)}
     sign_in(page, service.admin)
     for index, (name, path) in enumerate(page_paths.items()):
-        response = page.goto(path)
+        response = visit(page, path)
         if response is None or response.ok == (name == "error"):
             found[name] = ["unexpected status"]
         own, other = VARIANTS[index % len(VARIANTS)], VARIANTS[(index + 1) % len(VARIANTS)]
@@ -115,7 +115,7 @@ def test_an_update_keeps_what_the_user_is_doing(service: RunningService, open_pa
     service.enqueue(queue)
     page = open_page("/admin", viewport={"width": 390, "height": 844})
     sign_in(page, service.admin)
-    page.goto(f"/admin/tasks?queue={queue}")
+    visit(page, f"/admin/tasks?queue={queue}")
     page.get_by_text("Edit…").click()
     page.get_by_label("Priority", exact=True).fill("7")
     page.get_by_text("Cancel…").press("Enter")
@@ -135,7 +135,7 @@ def test_an_update_keeps_what_the_user_is_doing(service: RunningService, open_pa
     expect(page.get_by_label("Priority", exact=True)).to_be_visible()
     assert page.evaluate("() => window.updated")
 
-    page.goto("/admin/swarm")
+    visit(page, "/admin/swarm")
     page.get_by_text("Add task").click()
     expect(page.get_by_label("What should an agent do?")).to_be_focused()
 
@@ -258,7 +258,7 @@ def test_a_key_cannot_answer_a_task_it_parked(service: RunningService, open_page
     page = open_page("/work")
     sign_in(page, key)
     expect(page.get_by_role("main")).to_contain_text("no open questions")
-    page.goto(f"/work/tasks/{task_id}")
+    visit(page, f"/work/tasks/{task_id}")
 
     expect(page.get_by_role("alert")).to_contain_text("may not resume it")
 
@@ -267,7 +267,7 @@ def test_an_invalid_schedule_can_be_corrected(service: RunningService, open_page
     """An invalid schedule shows the error and keeps the input."""
     page = open_page("/admin")
     sign_in(page, service.admin)
-    page.goto("/admin/schedules")
+    visit(page, "/admin/schedules")
     page.get_by_text("New schedule…").click()
     for label, text in (
         ("Name", "housekeeping"),
@@ -288,7 +288,7 @@ def test_an_invalid_limit_can_be_corrected(service: RunningService, open_page: O
     """An invalid limit shows the error and keeps the input."""
     page = open_page("/admin")
     sign_in(page, service.admin)
-    page.goto("/admin/queues/infra-build/limits")
+    visit(page, "/admin/queues/infra-build/limits")
     page.get_by_text("New limit…").click()
     for label, text in (("Kind", "audit"), ("or resource", "account:*"), ("Concurrent tasks", "2")):
         page.get_by_label(label, exact=True).fill(text)
@@ -306,7 +306,7 @@ def test_a_forged_form_is_rejected(service: RunningService, open_page: OpenPage)
     task_id = parked(service, queue)
     page = open_page("/work")
     sign_in(page, service.admin)
-    page.goto(f"/work/tasks/{task_id}")
+    visit(page, f"/work/tasks/{task_id}")
     page.locator('form.card input[name="form"]').evaluate("(input) => { input.value = 'x'; }")
     page.get_by_label("Answer (text)").fill("yes")
     page.get_by_role("button", name="Answer and resume").click()
@@ -345,8 +345,8 @@ def test_html_is_escaped(service: RunningService, open_page: OpenPage) -> None:
     page.on("request", lambda request: requests.append(request.url))
     sign_in(page, service.admin)
     for path in ("/work", f"/work/tasks/{task_id}", f"/admin/tasks/{task_id}"):
-        page.goto(path)
-        assert page.locator("script:not([src^='/pages/']), img").count() == 0
+        visit(page, path)
+        assert page.locator("script:not([src*='/pages/']), img").count() == 0
 
     expect(page.locator(".callout .question")).to_have_text(evil)
     assert [url for url in requests if url.endswith("/x")] == []
@@ -378,7 +378,7 @@ def test_the_api_reference_is_accessible(open_page: OpenPage, width: int, scheme
     """
     page = open_page("/docs", viewport={"width": width, "height": 900}, color_scheme=scheme)
     for path in ("/docs", "/docs/models"):
-        page.goto(path)
+        visit(page, path)
         wide = page.evaluate(
             "() => document.documentElement.scrollWidth - document.documentElement.clientWidth"
         )
@@ -422,7 +422,7 @@ def test_charts_respond_to_keyboard_mouse_and_touch(service: RunningService, ope
     finish_task()
     page = open_page("/admin/keys", has_touch=True, timezone_id="Asia/Tokyo")
     sign_in(page, service.admin)
-    page.goto(f"/admin/charts?queue={queue}&by=worker")
+    visit(page, f"/admin/charts?queue={queue}&by=worker")
     plot, tooltip = page.get_by_role("application").first, page.locator(".plot-tooltip").first
     expect(page.locator(".zone-note")).to_contain_text("Asia/Tokyo")
     plot.focus()

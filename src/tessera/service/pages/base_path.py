@@ -17,10 +17,11 @@ _PREFIX: Final = re.compile(rb"(/[\w~-][\w.~-]*)+")
 _LINK: Final = re.compile(rb'\s(?:href|src|action)="(?=/(?!/))')
 
 
-def applied(request: Request, response: Response) -> Response:
-    """Return `response` with the request's base path, if any, in its links and its redirect."""
+def applied(request: Request, response: Response, session_prefix: str) -> Response:
+    """Return `response` with the request's base path and `session_prefix` in its links and its redirect."""
     prefix = (request.headers.single(b"x-forwarded-prefix") or b"").rstrip(b"/")
-    if not _PREFIX.fullmatch(prefix):
+    prefix = (prefix if _PREFIX.fullmatch(prefix) else b"") + session_prefix.encode()
+    if not prefix:
         return response
     known, body = dict(response.headers), response.body
     if known.get(b"content-type", b"").startswith(b"text/html"):

@@ -18,7 +18,7 @@ from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unsupported
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.service.key_cache import KeyCache
-from tessera.service.pages.sessions import Session, Sessions, tokens_equal
+from tessera.service.pages.sessions import Session, Sessions, split_prefix, tokens_equal
 from tessera.service.pages.templates_rendering import page
 from tessera.service.request import Request
 from tessera.service.request_parsing import BodyReader
@@ -58,7 +58,10 @@ class PageRequest:
         "fields",
         "form",
         "http",
+        "lacks_prefix",
+        "path",
         "path_params",
+        "prefix",
         "secret",
         "secure",
         "session",
@@ -68,6 +71,8 @@ class PageRequest:
     def __init__(self, http: Request, area: str, path_params: dict[str, str], address: str) -> None:
         self.http = http
         self.area = area
+        self.prefix, self.path = split_prefix(http.scope.get("raw_path", b"").decode("latin-1"))
+        self.lacks_prefix = False  # the cookie is valid, but the path does not have the session's prefix
         self.path_params = path_params
         self.address = address
         self.fields: dict[str, str] = {}
@@ -125,6 +130,8 @@ class PageActions:
         request.secure = request.http.scope.get("scheme") == "https" or not self._local
         request.secret = self.cookie(request, "session")
         request.session = self.sessions.find(request.secret)
+        if request.session is not None and not tokens_equal(request.prefix, request.session.prefix):
+            request.session, request.lacks_prefix = None, True
         if request.session is not None:
             request.http.caller = request.session.caller
 
@@ -211,6 +218,7 @@ def render(
         key_id=None if session is None else session.caller.key_id,
         key_name=None if session is None else session.key_name,
         form_token="" if session is None else session.form_token,
+        session_prefix="" if session is None else session.prefix,
         **context,
     )
     policy = POLICY if session is None and not scripts else POLICY_LIVE

@@ -21,6 +21,7 @@ from tessera.core.errors import (
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.service.key_cache import KeyCache
+from tessera.service.pages import base_path
 from tessera.service.pages.admin import Admin
 from tessera.service.pages.alerts import AlertPages
 from tessera.service.pages.api_docs import Docs
@@ -40,6 +41,7 @@ from tessera.service.pages.queues import QueuesPage
 from tessera.service.pages.retention import RetentionPage
 from tessera.service.pages.reviews import ReviewPage
 from tessera.service.pages.schedules import SchedulePages
+from tessera.service.pages.sessions import split_prefix
 from tessera.service.pages.sign_in import SignIn
 from tessera.service.pages.steps import StepPages
 from tessera.service.pages.swarm import SwarmPages
@@ -193,6 +195,7 @@ class Pages:
 
         An unknown path under a UI area, such as `/admin`, matches a route that shows a 404 page.
         """
+        _, raw_path = split_prefix(raw_path)
         if (route := self._fixed.get(raw_path)) is not None:
             return route, {}
         parts = raw_path.split("/")
@@ -207,9 +210,13 @@ class Pages:
     ) -> Response:
         """Handle a page request, rendering any error as a page."""
         request = PageRequest(http, route.area, path_params, address)
+        response = await self._respond(request, route)
+        return base_path.applied(http, response, request.prefix)
+
+    async def _respond(self, request: PageRequest, route: PageRoute) -> Response:
         try:
-            check_no_key_in_query(http.query)
-            request.fields = query_fields(http.query)
+            check_no_key_in_query(request.http.query)
+            request.fields = query_fields(request.http.query)
             return await self._dispatch(request, route)
         except TesseraError as error:
             if isinstance(error, Unauthorized) and request.session is not None:
@@ -224,7 +231,7 @@ class Pages:
         """
         self._actions.load_session(request)
         if request.session is None:
-            return redirect("/board")
+            return self._sign_in.show_form(request) if request.lacks_prefix else redirect("/board")
         return redirect("/admin/swarm" if (await self._attention.summary(request)).swarms else "/admin")
 
     async def _dispatch(self, request: PageRequest, route: PageRoute) -> Response:

@@ -36,18 +36,19 @@ class SignIn:
         more: Pairs = [self._actions.set_cookie(request, _GUEST, secret, SESSION_SECONDS)]
         if status == HTTPStatus.UNAUTHORIZED:
             more.append(_BEARER)
-        request.session = None
+        request.session, request.prefix = None, ""
         token = self._actions.sessions.guest_token(secret)
-        path = request.http.scope.get("raw_path", b"").decode("latin-1")
-        wanted = path if request.http.method == "GET" else request.form_value("next")
+        wanted = request.path if request.http.method == "GET" else request.form_value("next")
         if from_link := status == HTTPStatus.OK:
             wanted = request.fields.get("next", "/")
+        may_resume = request.lacks_prefix and request.http.method == "GET" and not from_link
         return render(
             request,
             "sign_in.html",
             status,
             more,
-            scripts=from_link,
+            scripts=from_link or may_resume,
+            resumed_path=request.path if may_resume else "",
             from_link=from_link,
             form_error=form_error,
             guest_token=token,
@@ -81,7 +82,9 @@ class SignIn:
         except Unauthorized as error:
             return self.show_form(request, error.detail)
         self._actions.sessions.end(request.secret)
-        session = self._actions.sessions.start(caller, identity, name)
+        is_browser = request.http.headers.get(b"origin") is not None  # browsers send it with every POST
+        request.prefix = self._actions.sessions.new_prefix() if is_browser else ""
+        session = self._actions.sessions.start(caller, identity, name, request.prefix)
         request.http.caller = caller
         wanted = request.form_value("next")
         return redirect(
@@ -114,4 +117,5 @@ class SignIn:
     async def sign_out(self, request: PageRequest) -> Response:
         """End the session and clear its cookie."""
         self._actions.sessions.end(request.secret)
+        request.prefix = ""
         return redirect(request.area, [self._actions.set_cookie(request, "session", "", 0)])
