@@ -24,7 +24,7 @@ from tessera.testing_postgres import Server, on_database
 from tests.cli.conftest import Outage
 from tests.support.waiting import until
 
-GUIDE = Path(__file__).parents[2] / "docs/guides/production.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/web-apps.md"
 
 
 @pytest.fixture

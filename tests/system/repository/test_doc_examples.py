@@ -18,7 +18,8 @@ from tests.support.long_runs import LONG
 ROOT = Path(__file__).parents[3]
 OFFLINE_MODEL = ROOT / "examples" / "offline_model.py"
 BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-TIMEOUT_SECONDS = 120  # allows for a busy machine
+FAILING = re.compile(r"^(.+?) +# exits with (\d+)$", re.MULTILINE)
+TIMEOUT_SECONDS = 300  # allows for a busy machine
 # An HTTP error fails the script, and background jobs end with it.
 PROLOGUE = """
 set -euo pipefail
@@ -42,11 +43,25 @@ done
 """.replace("SCRIPTED_AGENT", str(ROOT / "tests" / "swarm" / "scripted_agent.py"))
 # Backups are named after the current second, and a test can repeat a page within one second.
 BACKUP = 'tessera queues define review; for f in *-*.db; do [ ! -e "$f" ] || mv "$f" "$f.old"; done'
-# Each page, its setup script, and the phrases expected from the first and the second run.
+# Each page, its setup script, and the phrases expected from the first and the second run, if it has one.
 PASTED = [
     ("README.md", AGENT, ["Explain in README.md how to"], ["Explain in README.md how to"]),
-    ("docs/guides/durable.md", "", ["Reply(text='thanks', refund=False)"], ["Reply(text='thanks'"]),
-    ("docs/guides/applications.md", "", ["You said: hello", "$0.00325"], ["You said: hello"]),
+    ("docs/guides/durable.md", "", ["Works well' refund=False", "Reply to: Fast delivery"], []),
+    ("docs/guides/applications.md", "", ["You said: hello", "$0.00325", "paid 500", "In French"], []),
+    ("docs/guides/deploying.md", "", ["`messages` differs", '"You said: Reply briefly'], None),
+    (
+        "docs/guides/troubleshooting.md",
+        "export TMPDIR=$PWD",
+        ["1 failed, 1 blocked", "1 landed, 1 fin"],
+        None,
+    ),
+    (
+        "docs/guides/frameworks.md",
+        "",
+        ["is now rejected", "Order 7 is refunded", "Order 8 is refunded", "Paid $5 for order 9"],
+        None,
+    ),
+    ("docs/guides/web-apps.md", "", ["Summarise: A long article", "You said: Welcome Ann"], []),
     ("docs/guides/agent-workflows.md", "", ["['Port api.py to httpx']"], ["['Port api.py to httpx']"]),
     ("docs/guides/service.md", "", ['"claimed_at"', '"replayed":false'], ['"replayed":true']),
     ("docs/guides/client.md", "", ["done ", "['ready', 'ready']"], ["done ", "['ready', 'ready']"]),
@@ -81,6 +96,7 @@ PASTED = [
     ),
     ("examples/README.md", "", [": done\n"], [": done\n"]),
 ]
+SLOW = {f"docs/guides/{name}.md" for name in ("frameworks", "troubleshooting", "web-apps")}
 
 
 def free_port() -> str:
@@ -92,7 +108,7 @@ def session(page: Path, folder: Path, port: str) -> str:
     """Convert a page to one shell script, using free ports.
 
     A Python block that begins with `# NAME.py` is saved under that name for the shell to run. Other
-    consecutive Python blocks run as one program.
+    consecutive Python blocks run as one program. A command must succeed, unless it ends in `# exits with N`.
     """
     script, python = [f"export TESSERA_PORT={port}"], ""
     text = page.read_text(encoding="utf-8").replace("8787", port).replace("9464", free_port())
@@ -104,7 +120,7 @@ def session(page: Path, folder: Path, port: str) -> str:
             continue
         if python:
             script.append(_program(folder / f"{page.stem}_{number}.py", python))
-        script.append("" if named else block)
+        script.append("" if named else FAILING.sub(r"(set +e; \1; test $? = \2)", block))
         python = ""
     if python:
         script.append(_program(folder / f"{page.stem}.py", python))
@@ -139,9 +155,12 @@ def paste(script: str, folder: Path) -> str:
     return stdout
 
 
-@pytest.mark.parametrize(("name", "before", "first", "again"), PASTED)
+@pytest.mark.parametrize(
+    ("name", "before", "first", "again"),
+    [pytest.param(*row, id=row[0], marks=[pytest.mark.slow] if row[0] in SLOW else []) for row in PASTED],
+)
 def test_pages_can_be_pasted(
-    name: str, before: str, first: list[str], again: list[str], tmp_path: Path
+    name: str, before: str, first: list[str], again: list[str] | None, tmp_path: Path
 ) -> None:
     """A page's blocks run in an empty directory, and again in the same directory.
 
@@ -149,7 +168,7 @@ def test_pages_can_be_pasted(
     """
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     script = session(ROOT / name, tmp_path, free_port())
-    for phrases in (first, again) if LONG or set(again) - set(first) else (first,):
+    for phrases in (first, again) if again is not None and (LONG or set(again) - set(first)) else (first,):
         stdout = paste(f"{before}\n{script}", tmp_path)
 
         assert [phrase for phrase in phrases if phrase not in stdout] == [], stdout

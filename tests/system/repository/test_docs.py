@@ -148,7 +148,6 @@ def headings(page: Path) -> set[str]:
 
 GUIDES = [ROOT / "README.md", *sorted((ROOT / "docs" / "guides").glob("*.md"))]
 ELSEWHERE = {ROOT / name for name, *_ in PASTED}  # test_doc_examples.py runs these pages
-ELSEWHERE.add(ROOT / "docs/guides/production.md")  # tests/durable/test_embedding.py runs its example
 
 
 @pytest.mark.parametrize(
