@@ -67,6 +67,14 @@ def commands(group: click.Group = main, path: str = "tessera") -> Iterator[tuple
             yield from commands(command, f"{path} {name}")
 
 
+def test_a_command_with_two_names_says_which_to_use() -> None:
+    named = dict(commands())
+    short = {command: name for name, command in named.items() if name.count(" ") == 1}
+    for name, command in named.items():
+        if short.get(command, name) != name:
+            assert f"`{name}` is an alias of `{short[command]}`." in command.help
+
+
 def test_help_loads_nothing_but_click_and_the_table() -> None:
     """`tessera --help` imports no driver, no rich, no models, no library and no server."""
     code = f"""

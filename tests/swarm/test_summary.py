@@ -131,7 +131,7 @@ def test_many_tasks(store: tessera.Tessera) -> None:
     spy = Mock(wraps=store)
     *_, more, counts = lines = list(summary.lines(spy, {"work": task_status.of_queue(spy, "work")}, Advice()))
     assert counts == f"work: {MANY // 10:,} landed, 12 failed, {MANY:,} to do"
-    assert more == "2 more have failed. To see why: tessera tasks failures"
+    assert more == "2 more have failed. To see why: tessera failures"
     assert len(lines) == 32
     assert len(spy.method_calls) < 50
 

@@ -156,7 +156,7 @@ def _raw_text(details: Details, now: int) -> str:
         return f"{tasks} ready, but no worker has claimed a task for {idle}.{running}"
     by_queue = ", ".join(f"{queue} {number:,}" for queue, number in sorted(details.in_queues.items())[:10])
     resolved = f" {details.requeued:,} of them were requeued or dismissed." if details.requeued else ""
-    requeue = f"tessera tasks requeue --cause {details.cause}"
+    requeue = f"tessera retry --cause {details.cause}"
     return f"{details.error}\nTasks by queue: {by_queue}.{resolved} Requeue with: {requeue}"
 
 

@@ -21,7 +21,7 @@ from tessera.core.names import VERSION
 COMMANDS: Final[Headings] = {
     "Monitoring": {
         "status": ("monitoring.status", "Show what needs attention or is running."),
-        "top": ("monitoring.top", "Watch workers, queues and failures live."),
+        "top": ("monitoring.top", "Live `status`: watch workers, queues and failures."),
         "logs": ("tasks.logs", "Show a task's attempts, errors and result."),
         "steps": ("tasks.steps", "Show the inputs, outputs and costs of a Python task's steps."),
         "stream": ("tasks.steps", "Print what a Python task's steps emit, as it arrives."),
@@ -29,8 +29,8 @@ COMMANDS: Final[Headings] = {
         "costs": ("monitoring.commands", "Show LLM costs by queue, model and day."),
         "workers": ("monitoring.commands", "Show busy and unresponsive workers."),
         "stats": ("monitoring.statistics", "Show run times and failure rates by worker, queue or time."),
-        "counts": ("monitoring.commands", "Count each queue's tasks by state."),
-        "health": ("monitoring.commands", "Check the database and show the state of each queue."),
+        "counts": ("monitoring.commands", "Lower-level `status`: each queue's task counts."),
+        "health": ("monitoring.commands", "Lower-level `doctor`: a database check for probes."),
         "events": ("monitoring.commands", "Read or follow the event log."),
         "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
@@ -40,7 +40,7 @@ COMMANDS: Final[Headings] = {
         "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
         "search": ("tasks.search:find", "Find tasks by text, state, error or worker."),
         "retry": ("tasks.bulk:requeue_many", "Run failed tasks again."),
-        "requeue": ("tasks.commands", "Retry one task from a script. Prints the new task's id."),
+        "requeue": ("tasks.commands", "Lower-level `retry`: one task, and prints the new id."),
         "rerun": ("tasks.steps", "Run any task again as a new task, optionally from a step."),
         "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
         "results": ("tasks.results", "List or export the results of a queue."),
@@ -71,7 +71,7 @@ COMMANDS: Final[Headings] = {
             "maintenance.provenance",
             "Print the public key for checking Tessera's signed merges.",
         ),
-        "land": ("workers.land", "Test and merge agents' finished branches (a merge queue)."),
+        "land": ("workers.land", "Lower-level `up`: run only the merge queue."),
     },
     "Workers": {
         "work": ("workers.work", "Run a command or Python app for each task."),

@@ -201,7 +201,7 @@ class _Changes:
         if old.state == "cancelled":
             return Status.REPLACED if old.cancel_reason in LEFT_PLAN else Status.CANCELLED
         if old.state == "dead":
-            self._warn(task.item, f"failed earlier. To retry it: tessera requeue {old.task_id}")
+            self._warn(task.item, f"failed earlier. To retry it: tessera retry {old.task_id}")
             return Status.FAILED
         if old.queue != self._queue:
             self._warn(task.item, f"is already on the queue {old.queue}, and stays there")

@@ -264,7 +264,7 @@ def _check_waiting_tasks(tx: Transaction, runtime: Runtime) -> Iterator[Advice]:
             "failures",
             "note",
             message,
-            "see why with `tessera tasks failures`, then retry with `tessera tasks requeue`",
+            "see why with `tessera failures`, then retry with `tessera retry`",
         )
     parks = parked(tx, runtime, OWNER, AskParked())
     if unanswered := len(parks.tasks):
@@ -290,7 +290,7 @@ def _check_queues(tx: Transaction) -> Iterator[Advice]:
                 "queues",
                 "note",
                 f"queue {name} is paused, with {tasks}",
-                f"run `tessera queues resume {name}`",
+                f"run `tessera unpause {name}`",
             )
             continue
         if name in stalled_names:

@@ -230,7 +230,7 @@ def split(store: Tessera, emit: Any, task_id: str, fencing_token: int, children:
 def fan_out(store: Tessera, emit: Any, task_id: str, fencing_token: int, children: Any) -> None:
     """Split a task into up to 10,000 child tasks.
 
-    Use this instead of `tessera split`, which allows only 100 children. CHILDREN is a JSON list, @FILE, or -
+    Use `tessera split` unless the task has more than 100 children. CHILDREN is a JSON list, @FILE, or -
     for standard input, in the same format as for `tessera split`. Read the children's outputs with `tessera
     tasks children`.
 
@@ -285,6 +285,9 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
 
     INPUT is JSON, @FILE, or - for standard input. A task can ask for input several times. To avoid answering
     the wrong request, pass its number: --park 1 answers only the task's first request.
+
+    If you have a question's id instead, use `tessera questions answer`. To resume a queue, use `tessera
+    unpause`.
 
     \b
     Example:

@@ -26,6 +26,8 @@ POLL_SECONDS: Final = 0.2  # between polls of `events --follow`
 def counts(store: Tessera, emit: Any, recount: bool) -> None:
     """Count each queue's tasks by state.
 
+    This is a lower-level form of `tessera status`, which also shows what needs attention.
+
     \b
     Example:
       tessera counts --recount
@@ -58,6 +60,8 @@ def health(store: Tessera, emit: Any) -> None:
 
     For each queue, shows the task counts, the age of the oldest ready task and the number of expired leases.
     Exits 1 if the database is unhealthy.
+
+    This is a lower-level form of `tessera doctor`, meant for probes and scripts.
 
     \b
     Example:

@@ -101,6 +101,8 @@ def pause(store: Tessera, emit: Any, name: str) -> None:
 
     Running tasks continue, and you can still enqueue tasks. Undo with `tessera unpause`.
 
+    `tessera queues pause` is an alias of `tessera pause`.
+
     \b
     Example:
       tessera pause builds
@@ -116,6 +118,8 @@ def pause(store: Tessera, emit: Any, name: str) -> None:
 @options.takes_store
 def resume(store: Tessera, emit: Any, name: str) -> None:
     """Resume a paused queue.
+
+    `tessera queues resume` is an alias of `tessera unpause`.
 
     \b
     Example:

@@ -62,6 +62,8 @@ def requeue_many(store: Tessera, emit: Any, downstream: bool, from_scratch: bool
     `tessera retry` exits 1 if a task that you named was skipped. To run a finished task again, use
     `tessera rerun`.
 
+    `tessera tasks requeue` is an alias of `tessera retry`.
+
     \b
     Example:
       tessera retry t_0198c2 t_0198c3

@@ -363,7 +363,7 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
 def requeue(store: Tessera, emit: Any, task_id: str, downstream: bool, from_scratch: bool) -> None:
     """Run one failed task again, and print the new task's id.
 
-    This is the single-task form of `tessera retry`, meant for scripts that need the new id.
+    This is a lower-level form of `tessera retry`, meant for scripts that need the new id.
 
     A new task, called the successor, replaces the failed task. It inherits the failed task's dependencies,
     finished children and checkpoint, and any input given with `tessera resume`. Tasks that were still waiting

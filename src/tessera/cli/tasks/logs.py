@@ -47,6 +47,8 @@ def logs(
     Claims, retries and expired leases come from the event log. They are missing if retention has removed the
     events, or if you use an API key without the admin scope.
 
+    `tessera tasks logs` is an alias of `tessera logs`.
+
     \b
     Example:
       tessera logs t_0198c2

@@ -60,6 +60,8 @@ def find(
 
     Every WORD must occur in the task's brief (its input), output, error or notes, ignoring case.
 
+    `tessera tasks find` is an alias of `tessera search`.
+
     \b
     Example:
       tessera search zeppelin
@@ -90,6 +92,8 @@ def failures(store: Tessera, emit: Any, queue: str | None) -> None:
 
     Lists dead tasks (those that failed permanently) unless they were requeued or dismissed. Each group
     has a cause id. To retry a whole group, pass that id to `tessera retry --cause`.
+
+    `tessera tasks failures` is an alias of `tessera failures`.
 
     \b
     Example:

@@ -51,6 +51,8 @@ def land(
 ) -> None:
     """Check and merge the branches that agents have finished.
 
+    This is a lower-level form of `tessera up`, which runs it for you.
+
     Ready branches are merged in a separate worktree. If the --check command passes there, the target branch
     is fast-forwarded to the result. A branch that conflicts or fails the check returns to the queue as a new
     task that explains the problem. The agent that takes this task continues from the branch. Nothing is

@@ -133,7 +133,7 @@ class RemoteDestination(Destination):
                     f"the push to {self._name} was rejected, so nothing has landed:\n{error}\n"
                     "If the branch is protected, land through pull requests: add [forge.pull_requests] to"
                     ' swarm.toml. Or choose another branch, such as `into = "agents"` under [landing].'
-                    " Then run `tessera tasks requeue` to retry the failed merges."
+                    " Then run `tessera retry` to retry the failed merges."
                 ) from error
             if tip == base.tip:
                 raise Blocked(Kind.REMOTE, f"cannot push to {self._name}: {error}") from error

@@ -83,11 +83,11 @@ def _failures(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iter
         what = "failed" if last.task_id in task.task_ids else "could not land"
         yield f"{what}: {read_title(store, task.task_ids[0])}: {abridged(task.reason)}"
         if last.state == "dead":
-            yield f"  To see why: {advice.command('tasks', 'logs', last.task_id)}"
+            yield f"  To see why: {advice.command('logs', last.task_id)}"
         if last.state != "done":  # a refusal is final
             yield f"  To try again: {advice.command('retry', last.task_id)}"
     if more := len(tasks) - len(recent):
-        yield f"{more:,} more have failed. To see why: {advice.command('tasks', 'failures')}"
+        yield f"{more:,} more have failed. To see why: {advice.command('failures')}"
 
 
 def _blocked_by_dependencies(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iterator[str]:
