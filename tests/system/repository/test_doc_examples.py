@@ -47,7 +47,7 @@ BACKUP = 'tessera queues define review; for f in *-*.db; do [ ! -e "$f" ] || mv 
 PASTED = [
     ("README.md", AGENT, ["Explain in README.md how to"], ["Explain in README.md how to"]),
     ("docs/guides/durable.md", "", ["Works well' refund=False", "Reply to: Fast delivery"], []),
-    ("docs/guides/applications.md", "", ["You said: hello", "$0.00325", "paid 500", "In French"], []),
+    ("docs/guides/applications.md", "", ["You said: hello", "$0.00140", "paid 500", "In French"], []),
     ("docs/guides/deploying.md", "", ["`messages` differs", '"You said: Reply briefly'], None),
     (
         "docs/guides/troubleshooting.md",
@@ -94,9 +94,15 @@ PASTED = [
         ['tessera_tasks{queue="review",state="ready"} 0.0', "tessera_claims_limit 24.0"],
         ["tessera_claims_limit 24.0"],
     ),
+    ("docs/guides/export.md", "", ["thread-41", "\nready\n"], None),
+    ("docs/guides/limits.md", "", ["repository:*", "provider:openai"], None),
+    ("docs/guides/schedules.md", "", ["nightly", "news"], []),
     ("examples/README.md", "", [": done\n"], [": done\n"]),
 ]
-SLOW = {f"docs/guides/{name}.md" for name in ("frameworks", "troubleshooting", "web-apps")}
+SLOW = {
+    f"docs/guides/{name}.md"
+    for name in ("export", "frameworks", "limits", "schedules", "troubleshooting", "web-apps")
+}
 
 
 def free_port() -> str:
