@@ -6,6 +6,7 @@ import asyncio
 import functools
 import multiprocessing
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from email.utils import format_datetime
@@ -23,6 +24,7 @@ from tessera.durable import InvalidValue
 from tessera.errors import InvalidRequest
 from tessera.testing import World
 from tessera.worker import Failed, Report, Unfit
+from tests.system.agents.waiting import until
 
 
 class Doc(BaseModel):
@@ -355,3 +357,20 @@ def test_crashes_use_no_retries_in_an_existing_queue(store: tessera.Tessera, wor
     work(app)
 
     assert handle.result() == 7
+
+
+def test_a_draining_worker_says_what_it_waits_for(tmp_path, caplog):
+    caplog.set_level("INFO", "tessera.worker")
+    with closing(tessera.App(tmp_path / "store.db")) as app, ThreadPoolExecutor() as threads:
+
+        @app.task
+        async def ask(context: tessera.TaskContext) -> bool:
+            return await context.approval("Publish?")
+
+        ask.enqueue()
+        worker = app.worker()
+        threads.submit(worker.run, drain=True)
+        try:
+            until(lambda: "draining: 1 waiting for an answer" in caplog.text, "the message")
+        finally:
+            worker.stop()

@@ -538,6 +538,7 @@ def test_refusals(repository: Repository, tmp_path: Path, monkeypatch: pytest.Mo
     """Each error names its cause, and no file is written or replaced."""
     assert "has no remote 'origin'" in repository.init("--push", "origin", code=1)
     assert "as in sh=large" in repository.init("--agent", "codex", "--model", "large", code=2)
+    assert "For a plain script, use --command" in repository.init("--agent", " ", code=1)
     assert "$.agents[1].program" in repository.init("--agent", " ", code=1)
     assert not (repository.path / config.FILE).exists()
     repository.write({config.FILE: "mine"})

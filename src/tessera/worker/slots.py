@@ -30,7 +30,7 @@ from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot, Slots
 from tessera.worker.held_lease import HeldLease, Link
 from tessera.worker.lease_clock import StoreClock
-from tessera.worker.reports import Listener, Log, Report
+from tessera.worker.reports import Listener, Log, Report, log
 from tessera.worker.shared_timer import SharedTimer
 from tessera.worker.store_access import task_ready
 from tessera.worker.watchdog import Watchdog
@@ -103,6 +103,7 @@ class WorkerRun:
         self._all_done = asyncio.Event()
         self._error: BaseException | None = None
         self._variables = contextvars.copy_context()  # no attempt inherits another's context variables
+        self._has_reported_waits = False
         self._is_single = settings.once or settings.claim_once
         self._loop, self._timer = asyncio.get_running_loop(), SharedTimer()
         self._announcing: asyncio.Task[None] | None = None
@@ -420,7 +421,12 @@ class WorkerRun:
         if response is None:
             return True
         named = [response.queues.get(name, QueueCounts()) for name in self._settings.queues]
-        return not any(counts.ready or counts.leased or counts.waiting for counts in named)
+        if any(counts.ready or counts.leased for counts in named):
+            return False
+        if (waiting := sum(counts.waiting for counts in named)) and not self._has_reported_waits:
+            self._has_reported_waits = True
+            log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
+        return not waiting
 
     def _new_key(self) -> str:
         self.watchdog.open_claims.add(key := self._runtime.new_id("work:"))

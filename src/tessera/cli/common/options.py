@@ -100,10 +100,12 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         with store, suggesting_queues(store):
             try:
                 body(store, *args, **options)
-            except NotFound:  # nothing has changed, so the command can run again with complete ids
+            except NotFound as error:  # nothing has changed, so the command can run again with full ids
                 from tessera.cli.common.task_ids import expand_params
 
                 if not (expanded := expand_params(store, options, TASK_ID)):
+                    if error.detail == "the task does not exist":
+                        raise NotFound(f"{error.detail}: find its id with `tessera search WORD`") from error
                     raise
                 body(store, *args, **options | expanded)
 

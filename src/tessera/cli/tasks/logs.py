@@ -79,4 +79,8 @@ def logs(
         options.hint(f"Some entries are missing: {timeline.incomplete}.")
     hint_at_children(store, task_id)
     if reader.dead is not None:
+        from tessera.user_tasks.steering import is_coding_task
+
         options.hint(f"Retry: tessera retry {reader.dead}")
+        if is_coding_task(store, reader.dead):
+            options.hint(f'Or tell the agent what to do differently: tessera redo {reader.dead} "COMMENT"')

@@ -103,6 +103,11 @@ def init(
     if command is not None and not agents and (models or live):
         raise click.UsageError("--model and --live do not apply to --command: name a program with --agent")
     programs = _with_models(agents or (_installed_programs() if command is None else ()), models)
+    for program in (each for each in programs if each not in TESTED):
+        click.echo(
+            f"note: {program} must speak the Agent Client Protocol. For a plain script, use --command.",
+            err=True,
+        )
     detected = detection.detect(checkout)
     plan = sandbox.plan(use_sandbox, detected.toolchains)
     if issues is not None and not issues.strip():

@@ -82,7 +82,10 @@ class AcpProcess:
         try:
             return await asyncio.wait_for(request, START_SECONDS)
         except TimeoutError:
-            raise CannotStart(f"{self._name} did not respond within {START_SECONDS:.0f} s") from None
+            raise CannotStart(
+                f"{self._name} did not respond within {START_SECONDS:.0f} s. If it does not speak the Agent"
+                " Client Protocol, set `command` instead of `program` in swarm.toml"
+            ) from None
         except acp.RequestError as error:
             self.check_login(error)
             raise CannotStart(f"{self._name} refused to {action} ({error_text(error)}){advice}") from error
