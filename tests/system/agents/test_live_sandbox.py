@@ -130,7 +130,7 @@ def test_a_finished_conversation_opens_in_the_sandbox(program: str, sandbox: str
     """It does so even after the sandbox is turned off, because the agent could write its settings."""
     with sandboxed(program, sandbox) as swarm, closing(Terminal(swarm.home)) as screen:
         home = swarm.home
-        home.model.script = say("The answer is seven.")
+        home.model.script = say("The answer is seven.\nDONE")
         swarm.store.enqueue(queue="tasks", kind="code", brief={}, task_id="one", title="Do one")
         up = home.start("tessera", "up")
         swarm.until(lambda: swarm.store.task("one").state == "done", "the task to finish")
