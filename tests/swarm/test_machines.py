@@ -103,9 +103,12 @@ class Machine:
             for process in self.processes():
                 with suppress(psutil.Error):
                     found += [process] if victim in " ".join(process.cmdline()[:5]) else []
-            for process in [chance.choice(found)] if victim and found else found:
+            killed = [chance.choice(found)] if victim and found else found
+            for process in killed:
                 with suppress(psutil.Error):
                     process.kill()
+            if self._up is not None and self._up.pid in {process.pid for process in killed}:
+                self._up.wait()  # or `start` could find it still running
             if found:
                 return
 
