@@ -91,7 +91,9 @@ class People:
                     self.team.merge(number)
 
     def _is_approved(self, number: int, head: str) -> bool:
-        valid = [review for review in self.team.reviews(number) if not review.get("dismissed")]
+        # On Gitea, a new request for a review makes an approval that came just before it unofficial.
+        reviews = self.team.reviews(number)
+        valid = [each for each in reviews if not each.get("dismissed") and each.get("official", True)]
         return any((review["state"], review["commit_id"]) == ("APPROVED", head) for review in valid)
 
     def _examine(self, issue: int, number: int, head: str) -> None:
