@@ -15,13 +15,20 @@ _DESCRIPTORS: Final = "/proc/self/fd"
 def socket_address(path: str | os.PathLike[str]) -> Iterator[str]:
     """Yield an address with which to bind or connect to the Unix socket at `path`.
 
-    Socket addresses are limited to about 100 bytes. On Linux, a longer `path` is replaced by a short alias
-    under /proc/self/fd that is valid inside the `with` block. On other systems, `path` is yielded unchanged.
+    Socket addresses are limited to about 100 bytes. A longer `path` is replaced by a short alias that is
+    valid inside the `with` block: under /proc/self/fd on Linux, and otherwise through a temporary link.
     """
-    if len(os.fsencode(path)) <= PATH_BYTES_MAX or not os.path.isdir(_DESCRIPTORS):
+    if len(os.fsencode(path)) <= PATH_BYTES_MAX:
         yield os.fspath(path)
         return
     parent, name = os.path.split(path)
+    if not os.path.isdir(_DESCRIPTORS):
+        import tempfile
+
+        with tempfile.TemporaryDirectory(dir="/tmp") as short:
+            os.symlink(os.path.abspath(parent), f"{short}/link")
+            yield f"{short}/link/{name}"
+        return
     directory = os.open(parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
         yield f"{_DESCRIPTORS}/{directory}/{name}"

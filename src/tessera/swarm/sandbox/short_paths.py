@@ -31,7 +31,10 @@ class ShortPaths:
         """Return the directory that contains a worktree's short `TMPDIR` alias. Create it on first use."""
         with self._lock:
             if (holder := self._holders.get(policy.directory)) is None:
-                parent = Path("/tmp") if len(tempfile.gettempdir()) > PARENT_CHARS_MAX else None  # noqa: S108
+                usual = tempfile.gettempdir()
+                # sandbox-runtime cannot expose anything in /dev.
+                is_usable = len(usual) <= PARENT_CHARS_MAX and not usual.startswith("/dev/")
+                parent = None if is_usable else Path("/tmp")  # noqa: S108
                 sweep(PREFIX, parent)
                 holder = self._holders[policy.directory] = TemporaryDirectory(PREFIX, parent)
                 # The link leads to the parent, because some programs reject a TMPDIR that is a link.
