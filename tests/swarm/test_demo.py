@@ -125,7 +125,7 @@ def test_the_demo_needs_no_web_ui(
         store.enqueue(queue="tasks", kind="code", brief={}, task_id="a")
         store.park("a", store.claim("tasks", "agent").fencing_token, "Which?", input_schema={"enum": ["b"]})
         up = Mock(has_exited=Mock(side_effect=[False, False, True]))
-        log = io.StringIO("To see the agents and their questions: tessera top\n")
+        log = io.StringIO()
         Console(place, up, log, Signals(), is_interactive=False, is_paced=False).follow()
         assert store.task("a").state == "ready"
     assert "Which? [b] b (answered by the scripted user)" in capsys.readouterr().out

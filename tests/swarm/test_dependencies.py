@@ -61,7 +61,6 @@ def block_and_retry(store: tessera.Tessera) -> None:
 
     line = f'left and {MANY + 1:,} more: needs "model", which failed'
     assert (scenario.started, len(scenario.messages)) == ([], 1)
-    assert "tessera redo model 'YOUR COMMENT'" in scenario.summary()[2]
     assert scenario.summary()[3:5] == [f"blocked: {line}", "  To unblock: tessera retry model"]
     assert scenario.summary()[-1] == f"work: 1 failed, {MANY + 2:,} blocked"
     dashboard = read_dashboard(store)

@@ -97,7 +97,7 @@ def test_flags_enable_the_sections(repository: Repository, monkeypatch: pytest.M
     ) as server:
         url = f"{server.origin}/git/team/project"
         repository.git("remote", "add", "origin", url.replace("//", "//bot:hidden@") + ".git")
-        printed = repository.init("--no-sandbox", "--print").partition("warning")[0]
+        printed = repository.init("--no-sandbox", "--print", agent="codex").partition("warning")[0]
         output = repository.init("--no-sandbox", "--pull-requests", "--issues", "agent")
     assert re.search(r"token: +from GITEA_TOKEN", output)
     assert "hidden" not in output + printed + str([request.headers.raw for request in requests])

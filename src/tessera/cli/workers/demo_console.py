@@ -145,9 +145,9 @@ class Console:
                 click.echo(line)
 
     def _has_tasks(self) -> bool:
-        """Return True once `tessera up` has created the store and added the whole plan."""
+        """Return True once `tessera up` has created the store and added the plan's tasks."""
         with suppress(TesseraError), options.opened(str(self._place.store), None, makes=False) as store:
-            return len(list(task_status.of_queue(store, DEFAULT_QUEUE))) >= len(agent.SCRIPT["tasks"])
+            return bool(task_status.of_queue(store, DEFAULT_QUEUE))
         return False
 
     def _continues(self) -> bool:

@@ -85,8 +85,7 @@ def _failures(store: Tessera, tasks: Sequence[UserTask], advice: Advice) -> Iter
         if last.state == "dead":
             yield f"  To see why: {advice.command('logs', last.task_id)}"
         if last.state != "done":  # a refusal is final
-            redo = f", or with advice: {advice.command('redo', last.task_id, 'YOUR COMMENT')}"
-            yield f"  To try again: {advice.command('retry', last.task_id)}{redo if what == 'failed' else ''}"
+            yield f"  To try again: {advice.command('retry', last.task_id)}"
     if more := len(tasks) - len(recent):
         yield f"{more:,} more have failed. To see why: {advice.command('failures')}"
 
