@@ -67,10 +67,9 @@ class Batching:
     def save_all(self, name: str, rows: Sequence[Any], *, must_change: bool = True) -> None:
         """Buffer a write for each of `rows`. If `must_change` is True, each write must change a row."""
         statement = self.database.prepared[name]
-        if name in leased_tasks.LEASING:
-            self.tasks.update({row.task_id: row for row in rows})
-        elif name == "save_task":
-            self.tasks.update({row.task_id: None for row in rows})
+        is_leased = name in leased_tasks.LEASING
+        if (is_leased or name == "save_task") and rows and hasattr(rows[0], "task_id"):
+            self.tasks.update({row.task_id: row if is_leased else None for row in rows})
         if statement.as_rows:
             self._write_rows(statement, list(map(statement.values_of, rows)))
             return
