@@ -67,6 +67,13 @@ class Scenario:
         self.store.release(*lease, delay_seconds=3_600)
 
 
+def test_the_log_of_a_dead_task_suggests_redo(project: Project, cli: InProcess) -> None:
+    scenario = Scenario(project.store)
+    scenario.add("dead")
+    scenario.fail("dead")
+    assert 'tessera redo dead "COMMENT"' in cli.run("logs", "dead")
+
+
 def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:
     """Requeues, send-backs and landings belong to their task. Every suggested command works."""
     store, scenario = project.store, Scenario(project.store)

@@ -52,7 +52,7 @@ PASTED = [
     (
         "docs/guides/troubleshooting.md",
         "export TMPDIR=$PWD",
-        ["1 failed, 1 blocked", "differently: tessera redo", "\nMIT\n"],
+        ["1 failed, 1 blocked", "\nMIT\n"],
         None,
     ),
     (
