@@ -62,6 +62,7 @@ def processes_in(directory: Path) -> list[str]:
     return found
 
 
+# One run takes a minute, and the other swarm tests cover the Linux code paths.
 @pytest.mark.parametrize(
     "platform", [pytest.param({}, marks=pytest.mark.slow), simulating("darwin")], ids=["linux", "macos"]
 )

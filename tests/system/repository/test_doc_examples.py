@@ -99,6 +99,7 @@ PASTED = [
     ("docs/guides/schedules.md", "", ["nightly", "news"], []),
     ("examples/README.md", "", [": done\n"], [": done\n"]),
 ]
+# These start many processes or import large frameworks, and no guarantee depends on them.
 SLOW = {
     f"docs/guides/{name}.md"
     for name in ("export", "frameworks", "limits", "schedules", "troubleshooting", "web-apps")
