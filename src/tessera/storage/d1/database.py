@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tessera.core.errors import Unavailable
 from tessera.core.limits import CACHED_ROWS_MAX
 from tessera.core.runtime import Runtime
 from tessera.storage import hints
@@ -73,7 +72,7 @@ class Database:
             return
         if isinstance(error, Unreachable):
             raise error
-        raise Unavailable(
+        raise Unreachable(
             f"the store's D1 database is not responding ({error})", definite=True, inside=self.shown
         ) from error
 

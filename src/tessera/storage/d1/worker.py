@@ -49,7 +49,7 @@ class NoResponse(Exception):
 
 
 class Unreachable(Unavailable):
-    """The Cloudflare Worker is unreachable or rate-limited. The batch did not run, so retry it."""
+    """The Cloudflare Worker is unreachable or rate-limited. The batch had no effect, so retry it."""
 
 
 class Answer(msgspec.Struct, frozen=True):

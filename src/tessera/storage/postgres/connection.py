@@ -255,7 +255,7 @@ class UnknownOutcome(Unavailable):
 
 
 class Unreachable(Unavailable):
-    """Could not connect to the database."""
+    """Could not connect to the database, or it cannot serve requests at the moment."""
 
 
 def connect(dsn: Dsn, settings: Mapping[str, str] = SESSION) -> tuple[Connection, Session]:
@@ -355,11 +355,13 @@ _SHARED_SESSION: Final = (
 _MESSAGES: dict[type[Exception], str] = {
     errors.DuplicatePreparedStatement: _SHARED_SESSION,
     errors.InvalidSqlStatementName: _SHARED_SESSION,
-    errors.LockNotAvailable: f"timed out on a row lock after {LOCK_SECONDS_MAX} seconds; try again",
-    errors.QueryCanceled: "the database took too long; try again",
     errors.FeatureNotSupported: UPGRADED,  # a prepared statement's result columns changed
     errors.DiskFull: "the database's disk is full: free some space and try again",
     errors.InsufficientPrivilege: "permission denied: the database user must own the store's tables",
+}
+_OUTAGES: dict[type[Exception], str] = {
+    errors.LockNotAvailable: f"timed out on a row lock after {LOCK_SECONDS_MAX} seconds; try again",
+    errors.QueryCanceled: "the database took too long; try again",
     errors.TooManyConnections: "the database has too many connections; try again",
     errors.ReadOnlySqlTransaction: "the database is currently read-only; try again",
 }
@@ -381,11 +383,12 @@ def translate_error(error: Exception) -> TesseraError:
         return InvalidRequest(
             "the request contains a character that is not valid in the database's encoding: remove it"
         )
-    for kind, detail in _MESSAGES.items():
-        if isinstance(error, kind):
-            return Unavailable(detail, definite=True)
+    if detail := _MESSAGES.get(type(error)):
+        return Unavailable(detail, definite=True)
+    if detail := _OUTAGES.get(type(error)):
+        return Unreachable(detail, definite=True)
     if isinstance(error, psycopg.OperationalError | psycopg.InterfaceError | Lost):
-        return Unavailable("the database is not responding; try again", definite=True)
+        return Unreachable("the database is not responding; try again", definite=True)
     return TesseraError()
 
 

@@ -21,7 +21,6 @@ from tessera.storage.forks import check_not_forbidden
 
 HELD = f"another process has held the store's lock for {BUSY_SECONDS_MAX} seconds; try again"
 _MESSAGES: dict[type[Exception], str] = {
-    apsw.BusyError: HELD,
     apsw.CantOpenError: "cannot open or create the store's file: check its path and permissions",
     apsw.CorruptError: "the store's file is damaged: restore a backup",
     apsw.FullError: "the disk is full: free some space and try again",
@@ -107,6 +106,8 @@ def _use_wal(connection: apsw.Connection) -> None:
 
 def translate_error(error: Exception) -> TesseraError:
     """Convert an unexpected exception to the error that the caller sees."""
+    if isinstance(error, apsw.BusyError):
+        return Busy(HELD, definite=True)
     if isinstance(error, apsw.IOError):
         detail, definite = disk_state.describe_io_error(error)
         return Unavailable(detail, definite=definite)
