@@ -174,3 +174,11 @@ def test_a_worker_that_waits_for_its_store_is_alive(cli, tmp_path, command) -> N
         assert get(f"{url}/healthz").status_code == 200
         worker.send_signal(signal.SIGTERM)
         assert worker.wait(60) == 0
+
+
+def test_sigterm_during_the_import_is_a_clean_exit(cli) -> None:
+    Path("jobs.py").write_text(f"{JOBS}\nheld()")
+    with cli.process(*WORK) as worker:
+        until(Path("started").exists)
+        worker.terminate()
+        assert (worker.communicate(timeout=60)[1], worker.returncode) == ("", 0)

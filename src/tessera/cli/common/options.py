@@ -240,6 +240,10 @@ def wants_json() -> bool:
     return bool(click.get_current_context().params.get("as_json"))
 
 
+class Terminated(SystemExit):
+    """Ends a command that has received SIGTERM. Unlike a `sys.exit` in the user's code, it is no error."""
+
+
 def hint(text: str) -> None:
     """Print advice for people on standard error, unless the command was given `--json`."""
     if not wants_json():

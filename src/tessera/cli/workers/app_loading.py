@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 
+from tessera.cli.common.options import Terminated
 from tessera.durable import App, Task
 from tessera.durable.handle import is_loading_app
 
@@ -74,6 +75,8 @@ def _import(name: str, *directories: str) -> ModuleType:
     is_imported, token = name in sys.modules, is_loading_app.set(True)
     try:
         module = importlib.import_module(name)
+    except Terminated:
+        raise
     except (Exception, SystemExit) as error:
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
             raise click.UsageError(

@@ -40,6 +40,10 @@ def _worker_name(ctx: click.Context, param: click.Parameter, name: str | None) -
     return name
 
 
+def _stop_starting(*_: object) -> None:
+    raise options.Terminated(0)
+
+
 def _or_app(body: options.Body) -> options.Body:
     """Decorate the `work` command so that it also accepts `MODULE:APP` and `--processes`.
 
@@ -54,7 +58,7 @@ def _or_app(body: options.Body) -> options.Body:
         if ctx.obj and params["worker"]:
             ctx.params["worker"] = params["worker"] = f"{params['worker']}-{ctx.obj}"
         if threading.current_thread() is threading.main_thread():  # until the worker has started
-            previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+            previous = signal.signal(signal.SIGTERM, _stop_starting)
             ctx.call_on_close(lambda: signal.signal(signal.SIGTERM, previous))
         if processes and not ctx.obj:
             ctx.with_resource(monitoring.log_to_stderr())
