@@ -22,7 +22,7 @@ install = $(BIN)/uv pip install --quiet --python $(BIN)/python $(2) -c constrain
 test-tools: system-programs .venv/axe .venv/mermaid/$(MERMAID_VERSION) typescript agent-programs cloudflare forges pgbouncer  ## install everything that the tests use
 
 system-programs:
-	$(REQUIRE) git git-crypt git-lfs ssh-keygen tmux vim nano less cargo cmake bwrap chromium postgresql node npm micromamba
+	$(REQUIRE) git git-crypt git-lfs ssh-keygen tmux vim nano less cargo cmake bwrap lsof chromium postgresql node npm micromamba
 
 tmux:
 	$(REQUIRE) tmux vim nano less

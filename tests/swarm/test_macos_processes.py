@@ -89,3 +89,30 @@ def test_a_descendant_is_found_outside_the_worktree(tmp_path: Path) -> None:
         strays.end_of_worktree(tmp_path)
 
     assert started(child.pid) is None
+
+
+@pytest.mark.external
+def test_a_shell_job_is_unfinished_work_and_a_helper_is_not(tmp_path: Path) -> None:
+    code = """
+import os, pathlib, subprocess
+from tessera.swarm.processes import strays
+from tessera.swarm.runners.background import Background
+
+def start(script):
+    env = os.environ | strays.marks(worktree)
+    return subprocess.Popen(["bash", "-c", script], env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+
+worktree = pathlib.Path.cwd()
+with start("echo; read") as agent:
+    agent.stdout.readline()
+    background = Background(worktree)
+    with start("sh -c 'echo; sleep 600; : job' & read") as helper:
+        helper.stdout.readline()
+        print(*background.commands(), sep="\\n")
+        strays.end_of_worktree(worktree)
+"""
+    env = os.environ | simulating("darwin")
+    output = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, env=env, text=True)
+
+    assert "sh -c echo; sleep 600; : job" in output.splitlines()
+    assert "read" not in output

@@ -9,6 +9,7 @@ from collections import namedtuple
 from pathlib import Path
 
 import apsw
+import psutil
 import pytest
 
 import tessera
@@ -285,15 +286,11 @@ def test_a_sqlite_with_the_wal_reset_bug_is_reported(
 
 def test_a_network_file_system_is_detected(sample: SampleStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """A network file system is detected from the mount table."""
-    device = os.stat(sample.directory).st_dev
-    line = f"40 1 {os.major(device)}:{os.minor(device)} / /home rw,relatime shared:1 - {{}} server:/home rw\n"
-    table = sample.directory / "mounts"
-    table.write_text(line.format("nfs4"))
-    assert probe.network_of(sample.directory, table) == "nfs4"
-    table.write_text(line.format("ext4"))
-    assert probe.network_of(sample.directory, table) is None
-    assert probe.network_of(sample.directory, sample.directory / "none") is None
-    monkeypatch.setattr("tessera.storage.sqlite.probe.network_of", lambda directory: "nfs4")
+    root = psutil.disk_partitions(all=True)[0]._replace(mountpoint="/", fstype="nfs4")
+    mounts = [root, root._replace(mountpoint=str(sample.directory), fstype="apfs")]
+    monkeypatch.setattr(psutil, "disk_partitions", lambda **_: mounts)
+    assert probe.network_of(sample.directory / "below") is None
+    mounts.pop()
     assert "tessera serve" in (only(diagnose(sample), "disk", "network file system (nfs4)").do or "")
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import apsw
+import psutil
 from msgspec import Struct
 
 from tessera.storage import catalogue, disk_state, store_files
@@ -17,7 +18,6 @@ from tessera.storage.sqlite.lock_holders import Holders
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrations
 
 _DAMAGE_MAX = 5  # the most integrity errors to report
-MOUNTS = Path("/proc/self/mountinfo")
 _NETWORKS = frozenset(
     {
         "nfs",
@@ -25,6 +25,8 @@ _NETWORKS = frozenset(
         "cifs",
         "smb3",
         "smbfs",
+        "afpfs",
+        "webdav",
         "9p",
         "afs",
         "ceph",
@@ -125,22 +127,15 @@ def _locked(path: str, timeout_ms: int) -> bool:
     return False
 
 
-def network_of(directory: Path, table: Path = MOUNTS) -> str | None:
-    """Return the file system type, such as "nfs", if a directory is on a network file system. Linux only.
-
-    Return None for any other directory.
-    """
+def network_of(directory: Path) -> str | None:
+    """Return the file system type, such as "nfs", if a directory is on a network file system."""
     try:
-        device = os.stat(directory).st_dev
-        lines = table.read_text(encoding="utf-8", errors="replace").splitlines()
+        mounts = {Path(each.mountpoint): each.fstype for each in psutil.disk_partitions(all=True)}
     except OSError:
         return None
-    for line in lines:  # id, parent, device, root, mount point, options … - type, source, options
-        before, _, after = line.partition(" - ")
-        if before.split()[2] == f"{os.major(device)}:{os.minor(device)}":
-            kind = after.split()[0]
-            return kind if kind.removeprefix("fuse.") in _NETWORKS else None
-    return None
+    real = Path(os.path.realpath(directory))
+    kind = next(filter(None, map(mounts.get, (real, *real.parents))), "")
+    return kind if kind.removeprefix("fuse.") in _NETWORKS else None
 
 
 def free_bytes(path: str) -> int | None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import shutil
+import subprocess
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -34,8 +36,7 @@ class Background:
         found, omitted = {}, set(self._own)
         for process, session in self._sessions().items():
             with suppress(psutil.Error, OSError):  # the process has exited
-                stdin = os.path.realpath(f"/proc/{process.pid}/fd/0")
-                is_job = stdin == os.devnull and group in (None, os.getpgid(process.pid))
+                is_job = group in (None, os.getpgid(process.pid)) and _has_null_input(process.pid)
                 if process not in omitted and (is_job or (not group and session not in self._own.values())):
                     found[process] = " ".join(process.cmdline())[-COMMAND_CHARS_MAX:]
                     if not servers and _listens(process):
@@ -48,6 +49,14 @@ class Background:
             with suppress(psutil.Error, OSError):
                 sessions[psutil.Process(pid)] = os.getsid(pid)
         return sessions
+
+
+def _has_null_input(pid: int) -> bool:
+    if psutil.LINUX:
+        return os.path.realpath(f"/proc/{pid}/fd/0") == os.devnull
+    # psutil lists only regular files. macOS includes lsof, though not on every PATH.
+    command = [shutil.which("lsof") or "/usr/sbin/lsof", "-nPa", "-d0", f"-p{pid}", "-Fn"]
+    return b"n/dev/null" in subprocess.run(command, capture_output=True, check=False).stdout.splitlines()  # noqa: S603
 
 
 def _listens(process: psutil.Process) -> bool:
