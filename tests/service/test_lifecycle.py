@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import signal
@@ -93,14 +94,16 @@ def test_a_port_in_use_is_reported(tmp_path: Path, service: RunningService) -> N
 
 
 # Another program starts to listen on the service's port while the service opens its store.
-_LOSES_THE_PORT = """
-import socket, sys
+_RIVAL = """
+import os, socket, sys
 from tessera.cli.main import main
 from tessera.service import lifecycle
 
 rival, open_store = socket.socket(), lifecycle._ServiceRunner._open_store
 rival.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
 rival.bind(("127.0.0.1", 0))
+"""
+_LOSES_THE_PORT = f"""{_RIVAL}
 lifecycle._ServiceRunner._open_store = lambda *arguments: rival.listen() or open_store(*arguments)
 sys.argv += ["--port", str(rival.getsockname()[1])]
 main()
@@ -114,6 +117,24 @@ def test_a_port_that_is_taken_during_startup_is_reported(tmp_path: Path) -> None
     assert ended.returncode == 1
     (line,) = ended.stderr.splitlines()
     assert line.startswith("error: invalid_request: cannot listen on 127.0.0.1:")
+
+
+def test_the_metrics_port_cannot_be_taken_during_startup(tmp_path: Path) -> None:
+    program = f"""{_RIVAL}
+def compete(*_):
+    try:
+        rival.listen()
+    except OSError as error:
+        os._exit(error.errno)
+    os._exit(0)
+
+lifecycle._ServiceRunner._open_store = compete
+os.environ["TESSERA_METRICS_PORT"] = str(rival.getsockname()[1])
+main()
+"""
+    argv = [sys.executable, "-c", program, "serve", "--store", str(tmp_path / "store.db"), "--port", "0"]
+
+    assert subprocess.call(argv, timeout=60) == errno.EADDRINUSE
 
 
 def test_the_metrics_port_must_differ_from_the_service_port(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import pytest
 import tessera
 from tessera.access.grants import OWNER
 from tessera.app import decode_operation
-from tessera.core.errors import StaleLease, Unauthorized, Unavailable
+from tessera.core.errors import NotFound, StaleLease, Unauthorized, Unavailable
 from tessera.core.limits import OPTIMISTIC_PAUSE_TRANSACTIONS
 from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
@@ -184,6 +184,36 @@ def test_a_stale_step_changes_nothing(dsn, end):
         with pytest.raises(StaleLease):
             record(store, lease, "late")
         assert len(store.steps(lease.task_id).steps) == 1
+
+
+def test_a_requeued_task_inherits_the_steps_and_the_cached_lease_is_stale(dsn, store):
+    lease = warmed(store)
+    record(store, lease, "second", output=2)
+    with tessera.open(dsn) as other:
+        other.submit(lease.task_id, lease.fencing_token, None, "key", False, "no", retry=False)
+        new_id = other.requeue(lease.task_id)
+    with pytest.raises(StaleLease):
+        record(store, lease, "late")
+    assert [(step.name, step.output) for step in store.steps(new_id).steps] == [
+        ("first", None),
+        ("second", 2),
+    ]
+
+
+def test_an_id_stays_taken_after_retention(dsn):
+    with simulated(dsn) as (world, store), tessera.open(dsn, runtime=world.runtime()) as other:
+        other.set_retention("tasks", "q", 1)
+        lease = warmed(store)
+        other.submit(lease.task_id, lease.fencing_token, None, "key")
+        other.submit(other.claim("q", "w").task_id, 1, None, "newest")  # which is always kept
+        world.pass_seconds(3 * 86_400)
+        other.remove_expired()
+        assert store.removed_task(lease.task_id)
+        enqueue(store)
+        enqueue(store, task_id=lease.task_id)
+        with pytest.raises((NotFound, StaleLease)):
+            record(store, lease, "late")
+        assert lease.task_id not in [task.task_id for task in store.tasks("q").tasks]
 
 
 def test_a_step_that_waits_for_a_cancellation_is_rejected(dsn, store):
