@@ -85,3 +85,19 @@ def test_an_exact_id_costs_no_extra_request(cli: Cli, monkeypatch: pytest.Monkey
 
     # `queues` finds swarms whose issues may have newer tasks, and `questions` finds blocked tasks.
     assert operations == ["task", "cancel", "queues", "requeue_tasks", "questions"]
+
+
+def test_a_plan_item_is_found_by_its_name_unless_two_plans_use_it(cli, store, tmp_path) -> None:
+    (tmp_path / "a.md").write_text("- [ ] Add a licence id=licence\n- [ ] Write a guide id=docs\n")
+    (tmp_path / "b.md").write_text("- [ ] Write a manual id=docs\n")
+    for plan in ("a.md", "b.md"):
+        cli("enqueue-batch", plan, "--queue", "q")
+
+    cli("cancel", "licence", "later")
+    cli("retry", "licence")
+    cli("cancel", "licence", "not needed")
+    error = cli("cancel", "docs", "not needed", code=1).stderr
+
+    assert "Write a guide" in error
+    assert "Write a manual" in error
+    assert [task.title for task in store.find_tasks(state="cancelled").tasks] == ["Add a licence"] * 2

@@ -67,11 +67,12 @@ class Scenario:
         self.store.release(*lease, delay_seconds=3_600)
 
 
-def test_the_log_of_a_dead_task_suggests_redo(project: Project, cli: InProcess) -> None:
+def test_the_views_of_a_dead_task_suggest_redo(project: Project, cli: InProcess) -> None:
     scenario = Scenario(project.store)
     scenario.add("dead")
     scenario.fail("dead")
-    assert 'tessera redo dead "COMMENT"' in cli.run("logs", "dead")
+    for command in (("logs", "dead"), ("status",), ("failures",)):
+        assert 'tessera redo dead "COMMENT"' in cli.run(*command)
 
 
 def test_each_task_is_counted_once(project: Project, cli: InProcess) -> None:

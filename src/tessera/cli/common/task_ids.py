@@ -1,4 +1,4 @@
-"""Expand unique prefixes of task ids.
+"""Expand unique prefixes of task ids, and the names that plans give their items with `id=`.
 
 A command first tries the id exactly as the user typed it, and uses this module only if that attempt fails. An
 exact id therefore costs no extra request.
@@ -17,6 +17,7 @@ from tessera.core.safe_text import shortened, visible
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.triage.models import FoundTask
 
 _CANDIDATES_MAX: Final = 10
 _GENERATED: Final = re.compile("t_[0-9a-f]{32}")
@@ -39,7 +40,7 @@ def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> di
 def expand(store: Tessera, prefix: str) -> str:
     """Expand an abbreviated task id to the full id.
 
-    Return `prefix` unchanged if it is already a full id, or if no id starts with it.
+    Return `prefix` unchanged if it is already a full id, or is neither the start of an id nor a plan's `id=`.
 
     Raise `NotFound`, listing the candidates, if `prefix` is ambiguous. For ids that users chose, that
     includes a prefix that ends in the middle of a number, so `job-1` never expands to `job-10`.
@@ -48,18 +49,35 @@ def expand(store: Tessera, prefix: str) -> str:
         return prefix
     try:
         page = store.find_tasks(limit=_CANDIDATES_MAX, id_prefix=prefix)
+        tasks = page.tasks or _plan_items(store, prefix)
     except TesseraError:  # an older service cannot search by prefix
         return prefix
-    if not page.tasks:
+    if not tasks:
         return prefix
-    first = page.tasks[0].task_id
+    first = tasks[0].task_id
     splits_number = first[len(prefix) - 1 : len(prefix) + 1].isdigit() and not _GENERATED.fullmatch(first)
-    if len(page.tasks) == 1 and not splits_number:
+    if len(tasks) == 1 and not (page.tasks and splits_number):
         click.echo(f"Using task {first}.", err=True)
         return first
-    lines = [f"  {task.task_id}  {task.state}  {visible(shortened(task.title, 40))}" for task in page.tasks]
+    lines = [f"  {task.task_id}  {task.state}  {visible(shortened(task.title, 40))}" for task in tasks]
     more = ["  and more"] if page.next else []
-    raise NotFound("\n".join([f"no task has the id {prefix!r}; these start with it:", *lines, *more]))
+    which = "these start with it" if page.tasks else "these have it as their `id=` in a plan"
+    raise NotFound("\n".join([f"no task has the id {prefix!r}; {which}:", *lines, *more]))
+
+
+def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
+    """Return the newest task of each plan item that has the setting `id=key`."""
+    from tessera.plans.identity import ID_PREFIX, source_in
+    from tessera.plans.matching import StoredTasks
+
+    found = {
+        source.id: task.task_id
+        for queue in store.queues()
+        if store.find_tasks(limit=1, queue=queue.name, id_prefix=ID_PREFIX).tasks
+        for task in StoredTasks(store, queue.name).by_id.values()
+        if (source := source_in(task.brief)) and source.key == key
+    }
+    return [store.find_tasks(limit=1, id_prefix=task_id).tasks[0] for task_id in found.values()]
 
 
 def is_unknown(store: Tessera, task_id: str) -> bool:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.common import options
+from tessera.cli.tasks.landing_hints import hint_at_redo
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -32,3 +33,5 @@ def status(store: Tessera, emit: Any) -> None:
 
     dashboard = read_dashboard(store, root_of(Path.cwd()))
     emit(dashboard, wire=dashboard.status)
+    problems = dashboard.status.attention
+    hint_at_redo(store, (each.task_id for each in problems if each.type == "dead" and each.task_id))

@@ -1,11 +1,12 @@
-"""Name the command that works when a task is done, and so cannot be cancelled or retried."""
+"""Name the command that works for a task that has ended, where cancelling or retrying it would not help."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from tessera.cli.common import options
 from tessera.core.errors import TesseraError
 
 if TYPE_CHECKING:
@@ -25,6 +26,14 @@ def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
                 if newer := replacement_of(store, task_id):
                     found[task_id] = f"its issue has a newer task, {newer}: follow or retry that one"
     return found
+
+
+def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
+    """Suggest `tessera redo` for the first of some dead tasks that is a coding agent's."""
+    from tessera.user_tasks.steering import is_coding_task
+
+    if task_id := next((each for each in dead if is_coding_task(store, each)), None):
+        options.hint(f'To tell the agent what to do differently: tessera redo {task_id} "COMMENT"')
 
 
 def next_step(store: Tessera, task_id: str, action: str) -> str | None:

@@ -9,6 +9,7 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.tasks.child_hints import hint_at_children
+from tessera.cli.tasks.landing_hints import hint_at_redo
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -79,8 +80,5 @@ def logs(
         options.hint(f"Some entries are missing: {timeline.incomplete}.")
     hint_at_children(store, task_id)
     if reader.dead is not None:
-        from tessera.user_tasks.steering import is_coding_task
-
         options.hint(f"Retry: tessera retry {reader.dead}")
-        if is_coding_task(store, reader.dead):
-            options.hint(f'Or tell the agent what to do differently: tessera redo {reader.dead} "COMMENT"')
+        hint_at_redo(store, [reader.dead])

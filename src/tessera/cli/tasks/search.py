@@ -9,6 +9,7 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
+from tessera.cli.tasks.landing_hints import hint_at_redo
 from tessera.core.names import LAPSED
 
 if TYPE_CHECKING:
@@ -115,3 +116,4 @@ def failures(store: Tessera, emit: Any, queue: str | None) -> None:
             f"Retry one cause: tessera retry{scope} --cause {groups[0].cause}\n"
             f"Retry all: tessera retry{scope}"
         )
+        hint_at_redo(store, [groups[0].last_task_id])
