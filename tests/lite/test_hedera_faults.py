@@ -11,7 +11,7 @@ from tessera.core.errors import Unavailable
 from tessera.lite.hedera_log import HederaLog
 from tessera.lite.hedera_mirror import Mirror
 from tessera.lite.hedera_network import Network as Nodes
-from tessera.lite.hedera_network import Outcome
+from tessera.lite.hedera_network import SendOutcome
 from tessera.lite.ordered_log import rows_through
 from tessera.testing import World
 from tests.lite.hedera_stand_in import ACCOUNT, NODES, Network
@@ -247,7 +247,7 @@ def test_receipt_polling_does_not_back_off(network: Network, world: World) -> No
     """Receipt polling does not back off exponentially, so a receipt on the sixth poll is found in time."""
     nodes = log_of(network, world)._network
     signed = nodes.sign(network.add_topic(), message())
-    assert nodes.submit(signed, 0)[0] is Outcome.ACCEPTED
+    assert nodes.submit(signed, 0)[0] is SendOutcome.ACCEPTED
     network.unready = 5
 
     assert nodes.placed(signed).sequence_number == 1

@@ -19,7 +19,7 @@ from tessera.surface import SURFACE
 METHOD: Final = "tessera/operation"  # a JSON-RPC method with the parameters `name` and `request`
 
 
-class Outcome(Struct, frozen=True, omit_defaults=True):
+class SocketReply(Struct, frozen=True, omit_defaults=True):
     """An operation's response, or its error as a problem document."""
 
     response: Raw = Raw(b"null")
@@ -27,7 +27,7 @@ class Outcome(Struct, frozen=True, omit_defaults=True):
 
 
 class _Response(Struct, frozen=True):
-    result: Outcome
+    result: SocketReply
 
 
 class TaskTransport:

@@ -27,7 +27,7 @@ from tessera.durable.inputs import Inputs
 from tessera.durable.options import Duration, Resources, resource_names
 from tessera.durable.pauses import ExceptionClasses, exception_classes
 from tessera.durable.step_options import StepOptions
-from tessera.durable.steps import Step
+from tessera.durable.steps import StepCall
 from tessera.durable.streams.writer import PART_BYTES_MAX
 from tessera.durable.waits.kinds import REJECTED, Children, Question, Receive, Sleep, Wait
 from tessera.worker.outcomes import Failed
@@ -280,7 +280,7 @@ class BaseContext:
         except (values.InvalidValue, TypeError) as error:
             raise Failed(f"invalid arguments for continue_as_new: {error}", retry=False) from error
 
-    def _step(self, name: str, function: Callable[..., Any], args: Any, kwargs: Any) -> Step:
+    def _step(self, name: str, function: Callable[..., Any], args: Any, kwargs: Any) -> StepCall:
         if not callable(function):
             if asyncio.iscoroutine(function):
                 function.close()
@@ -297,16 +297,16 @@ class BaseContext:
                 "Nothing was enqueued",
                 retry=False,
             )
-        return Step(self._calls, name, partial(function, *args, **kwargs), self._options)
+        return StepCall(self._calls, name, partial(function, *args, **kwargs), self._options)
 
-    def _enqueue(self, task: Task[..., Any], args: Any, kwargs: Any) -> Step:
+    def _enqueue(self, task: Task[..., Any], args: Any, kwargs: Any) -> StepCall:
         _check_task(task)
         try:
             enqueue = task._enqueuer(args, kwargs)
         except (values.InvalidValue, TypeError) as error:
             raise Failed(f"invalid arguments for {task.name}: {error}", retry=False) from error
         inputs = Inputs.of_data([task._arguments(args, kwargs), enqueue.args[1]])
-        return Step(self._calls, f"enqueue {task.name}", enqueue, self._options, inputs)
+        return StepCall(self._calls, f"enqueue {task.name}", enqueue, self._options, inputs)
 
     def _refuse_in_step(self, action: str, advice: str = "Do that") -> None:
         if (step := usage.running_step.get()) is not None:
@@ -416,7 +416,7 @@ def _check_task(task: object) -> None:
         )
 
 
-async def _handle(task: Task[..., T], step: Step) -> Handle[T]:
+async def _handle(task: Task[..., T], step: StepCall) -> Handle[T]:
     return task.handle(await step.run())
 
 

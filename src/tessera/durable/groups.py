@@ -16,7 +16,7 @@ from tessera.durable.dispatch import inside
 from tessera.durable.history.calls import group_key, labels
 from tessera.durable.history.entries import digest
 from tessera.durable.step_options import StepOptions
-from tessera.durable.steps import Step
+from tessera.durable.steps import StepCall
 from tessera.durable.usage import running_step
 
 
@@ -43,7 +43,7 @@ async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterato
     Raises:
         CodeChanged: An earlier attempt had different inputs at this point of the task function.
     """
-    step = Step(context._calls, name, partial(_start, inputs), StepOptions())
+    step = StepCall(context._calls, name, partial(_start, inputs), StepOptions())
     await step.run()
     token, base = group_key.set(step.identity.key), step.identity.key.partition(".")[0]
     try:

@@ -43,7 +43,7 @@ _STREAM_ADVICE: Final = (
 )
 
 
-class Step(Call):
+class StepCall(Call):
     """One call of `context.step`."""
 
     def __init__(

@@ -22,8 +22,8 @@ from tessera.durable.targets import (
     SCHEDULE,
     SHARED_LIMIT,
     Declared,
+    SettingName,
     Settings,
-    Target,
     command,
 )
 from tessera.library import Tessera
@@ -62,12 +62,12 @@ class StoreSetup:
         self._usual_attempts: dict[str, int] = {}  # by queue, for tasks that declare no retries
         self._missing: list[str] = []  # commands without which the app cannot run as declared
         self._different: list[str] = []
-        self._of_tasks: dict[Target, Settings | None] = {}  # None if the task declares no such thing
+        self._of_tasks: dict[SettingName, Settings | None] = {}  # None if the task declares no such thing
         for task in tasks:
-            self._of_tasks[Target(LIMIT, task.name, task.queue)] = task.limit
-            self._of_tasks[Target(SCHEDULE, task.schedule_name, task.queue)] = task.schedule
+            self._of_tasks[SettingName(LIMIT, task.name, task.queue)] = task.limit
+            self._of_tasks[SettingName(SCHEDULE, task.schedule_name, task.queue)] = task.schedule
         self._wanted = {target: settings for target, settings in self._of_tasks.items() if settings} | {
-            Target(SHARED_LIMIT, limit.resource): targets.numbers(limit) for limit in limits
+            SettingName(SHARED_LIMIT, limit.resource): targets.numbers(limit) for limit in limits
         }
 
     def create_queue(self, name: str) -> None:
@@ -159,7 +159,7 @@ class StoreSetup:
             The new `max_attempts`, and a list of declarations to save. These remember the queue's original
             limit if this app exceeds it, so that the limit can be restored later.
         """
-        target, current = Target(RETRIES, name, name), self._queues.get(name, DEFAULTS).max_attempts
+        target, current = SettingName(RETRIES, name, name), self._queues.get(name, DEFAULTS).max_attempts
         entries = [entry for entry in recorded if entry.target == target]
         raised = [entry.settings["usual"] for entry in entries if entry.settings["needed"] == current]
         usual = self._usual_attempts[name] = self._settings.get("max_attempts", min(raised, default=current))
@@ -190,7 +190,9 @@ class StoreSetup:
                     command("queues define", name, **changes | budget)
                 )
 
-    def _define(self, target: Target, settings: Settings, current: Settings | None, is_needed: bool) -> bool:
+    def _define(
+        self, target: SettingName, settings: Settings, current: Settings | None, is_needed: bool
+    ) -> bool:
         has_queue = not target.queue or target.queue in self._queues
         if has_queue and _is_allowed(partial(targets.define, self._store, target, settings, current)):
             if current is not None:
@@ -200,7 +202,7 @@ class StoreSetup:
             (self._different if current else self._missing).append(targets.define_command(target, settings))
         return False
 
-    def _record(self, applied: Collection[Target], more: list[Declared]) -> None:
+    def _record(self, applied: Collection[SettingName], more: list[Declared]) -> None:
         entries = [
             Declared(each, self._owner, wanted, each in applied) for each, wanted in self._wanted.items()
         ]
@@ -210,7 +212,10 @@ class StoreSetup:
         return entry.owner == self._owner or entry.target in self._of_tasks
 
     def _remove_stale(
-        self, current: Mapping[Target, Settings], recorded: list[Declared] | None, queues: Collection[str]
+        self,
+        current: Mapping[SettingName, Settings],
+        recorded: list[Declared] | None,
+        queues: Collection[str],
     ) -> list[Declared]:
         """Remove the limits and schedules that the app no longer declares.
 
@@ -239,7 +244,7 @@ class StoreSetup:
         return remaining
 
 
-def _is_overridden(target: Target, current: Settings | None, recorded: list[Declared]) -> bool:
+def _is_overridden(target: SettingName, current: Settings | None, recorded: list[Declared]) -> bool:
     """Return True if `target` is a limit whose `current` settings no app has declared."""
     declared = [entry.settings for entry in recorded if entry.target == target]
     return target.form != SCHEDULE and current is not None and current not in declared
@@ -253,7 +258,7 @@ def _is_allowed(change: Callable[[], object]) -> bool:
     return True
 
 
-def _warn_of(target: Target, remark: str) -> None:
+def _warn_of(target: SettingName, remark: str) -> None:
     log.warning(
         "The store has %s, but %s. If it is obsolete, run: %s", target, remark, targets.remove_command(target)
     )

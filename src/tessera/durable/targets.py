@@ -27,7 +27,7 @@ _FLAGS: Final = {"effect_class": "effect", "cancel_after_seconds": "cancel-after
 Settings = dict[str, Any]
 
 
-class Target(NamedTuple):
+class SettingName(NamedTuple):
     """Identifies a limit, schedule or retry setting that an app declares in code.
 
     `form` is one of:
@@ -51,13 +51,13 @@ class Target(NamedTuple):
 class Declared(msgspec.Struct, frozen=True):
     """A stored note that the app `owner` declared a limit, a schedule or a retry count."""
 
-    target: Target
+    target: SettingName
     owner: str
     settings: Settings
     is_applied: bool = False  # the store has had these settings, so any difference is a later change
 
 
-def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dict[Target, Settings]:
+def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dict[SettingName, Settings]:
     """Read the current settings of limits and schedules from the store.
 
     Every schedule that the API key can see is included.
@@ -67,7 +67,7 @@ def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dic
         resources: The resources, such as "provider:openai", whose shared limits to read.
     """
     found = {
-        Target(SCHEDULE, each.name, _task(each)["queue"]): {
+        SettingName(SCHEDULE, each.name, _task(each)["queue"]): {
             "task": _task(each),
             "cron": each.cron,
             "timezone": each.timezone,
@@ -77,10 +77,10 @@ def read(store: Tessera, queues: Iterable[str], resources: Iterable[str]) -> dic
     }
     for queue in queues:
         limits = store.limits(queue, limit=1).limits
-        found |= {Target(LIMIT, limit.kind, queue): numbers(limit) for limit in limits if limit.kind}
+        found |= {SettingName(LIMIT, limit.kind, queue): numbers(limit) for limit in limits if limit.kind}
     for resource in resources:
         shared = store.shared_limits(resource).limits
-        found |= {Target(SHARED_LIMIT, limit.resource): numbers(limit) for limit in shared}
+        found |= {SettingName(SHARED_LIMIT, limit.resource): numbers(limit) for limit in shared}
     return found
 
 
@@ -89,7 +89,7 @@ def are_same(first: Settings | None, second: Settings) -> bool:
     return first is not None and _normal(first) == _normal(second)
 
 
-def is_named_like_declared(target: Target, settings: Settings, queues: Collection[str]) -> bool:
+def is_named_like_declared(target: SettingName, settings: Settings, queues: Collection[str]) -> bool:
     """Return True if `target` is a schedule whose name suggests that `@app.task` created it.
 
     For example, a task `report` in the queue `mail` gets the schedule "mail.report". Only schedules in
@@ -99,7 +99,7 @@ def is_named_like_declared(target: Target, settings: Settings, queues: Collectio
     return is_candidate and target.name == f"{target.queue}.{settings['task']['kind']}"
 
 
-def define(store: Tessera, target: Target, settings: Settings, current: Settings | None) -> None:
+def define(store: Tessera, target: SettingName, settings: Settings, current: Settings | None) -> None:
     """Create or update a limit or schedule in the store. A paused schedule stays paused."""
     if target.form == LIMIT:
         store.define_limit(target.queue, kind=target.name, **settings)
@@ -111,7 +111,7 @@ def define(store: Tessera, target: Target, settings: Settings, current: Settings
         store.define_schedule(target.name, **fields)
 
 
-def remove(store: Tessera, target: Target) -> None:
+def remove(store: Tessera, target: SettingName) -> None:
     """Remove `target`, a limit or schedule, from the store. Do nothing if it is already gone."""
     with suppress(NotFound):
         if target.form == LIMIT:
@@ -122,7 +122,7 @@ def remove(store: Tessera, target: Target) -> None:
             store.remove_schedule(target.name)
 
 
-def define_command(target: Target, settings: Settings) -> str:
+def define_command(target: SettingName, settings: Settings) -> str:
     """Return the `tessera` shell command that creates or updates a limit or schedule."""
     if target.form == LIMIT:
         return command("limits define", target.queue, kind=target.name, **settings)
@@ -132,7 +132,7 @@ def define_command(target: Target, settings: Settings) -> str:
     return command("schedules define", target.name, **times, **settings["task"] | {"brief": "{}"})
 
 
-def remove_command(target: Target) -> str:
+def remove_command(target: SettingName) -> str:
     """Return the `tessera` shell command that removes a limit or schedule."""
     if target.form == LIMIT:
         return command("limits define", target.queue, kind=target.name)

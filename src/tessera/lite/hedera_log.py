@@ -25,7 +25,7 @@ from tessera.core.limits import (
 )
 from tessera.core.runtime import Runtime
 from tessera.lite.hedera_mirror import Mirror, rows_of
-from tessera.lite.hedera_network import Network, Outcome, Placed, Signed
+from tessera.lite.hedera_network import Network, Placed, SendOutcome, Signed
 from tessera.lite.models import Proof, TopicMessage
 from tessera.lite.ordered_log import AppendResult, check_appendable, wait_for_rows
 from tessera.storage.operations import Operation, Work
@@ -110,13 +110,13 @@ class HederaLog:
         uncertain = False
         for attempt, _ in enumerate(self._attempts()):
             outcome, status = self._network.submit(signed, attempt)
-            if outcome is Outcome.REJECTED:
+            if outcome is SendOutcome.REJECTED:
                 if uncertain:  # this may be a rejected duplicate of an earlier attempt that was accepted
                     return self._network.placed(signed)
                 raise Unavailable(f"the Hedera network rejected the claim message: {status}", definite=True)
-            if outcome is Outcome.ACCEPTED:
+            if outcome is SendOutcome.ACCEPTED:
                 return self._network.placed(signed)
-            if outcome is Outcome.UNKNOWN:
+            if outcome is SendOutcome.UNKNOWN:
                 log.warning("no response to a claim message (%s): resending", status)
                 uncertain = True
         if uncertain:

@@ -48,7 +48,7 @@ _RETRYABLE: Final = frozenset(  # the message was not accepted, but a retry may 
 logging.getLogger("hiero_sdk_python").addHandler(logging.NullHandler())  # keeps the SDK off standard output
 
 
-class Outcome(enum.Enum):
+class SendOutcome(enum.Enum):
     """The outcome of one attempt to send a message to a Hedera node."""
 
     ACCEPTED = "taken"
@@ -137,7 +137,7 @@ class Network:
         transaction.set_grpc_deadline(ATTEMPT_SECONDS)
         return transaction
 
-    def submit(self, signed: Signed, attempt: int) -> tuple[Outcome, str]:
+    def submit(self, signed: Signed, attempt: int) -> tuple[SendOutcome, str]:
         """Send a message once, and return the outcome with the network's status text.
 
         `attempt` counts from 0 and selects the node. Each retry goes to a different node in rotation, so that
@@ -151,13 +151,13 @@ class Network:
             if isinstance(error.last_error, PrecheckError):
                 return _outcome(error.last_error), error.last_error.status.name
             if error.last_error is None:  # no node was tried, because all are in backoff
-                return Outcome.LATER, "no node"
-            return Outcome.UNKNOWN, type(error.last_error).__name__
+                return SendOutcome.LATER, "no node"
+            return SendOutcome.UNKNOWN, type(error.last_error).__name__
         except RuntimeError as error:  # the SDK raises this when all nodes are in backoff
-            return Outcome.LATER, str(error)
+            return SendOutcome.LATER, str(error)
         except Exception as error:  # after an SDK or channel failure, the message may have been sent
-            return Outcome.UNKNOWN, type(error).__name__
-        return Outcome.ACCEPTED, "OK"
+            return SendOutcome.UNKNOWN, type(error).__name__
+        return SendOutcome.ACCEPTED, "OK"
 
     def placed(self, signed: Signed) -> Placed | None:
         """Wait for Hedera to confirm a sent message, and return the message's position.
@@ -273,10 +273,10 @@ def read_key(path: str) -> str:
         raise InvalidRequest(f"{path}: the private key cannot be read ({type(error).__name__})") from error
 
 
-def _outcome(error: Any) -> Outcome:
+def _outcome(error: Any) -> SendOutcome:
     if error.status == ResponseCode.DUPLICATE_TRANSACTION:
-        return Outcome.ACCEPTED
-    return Outcome.LATER if error.status in _RETRYABLE else Outcome.REJECTED
+        return SendOutcome.ACCEPTED
+    return SendOutcome.LATER if error.status in _RETRYABLE else SendOutcome.REJECTED
 
 
 def _private_key(text: str) -> Any:

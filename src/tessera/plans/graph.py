@@ -24,7 +24,7 @@ _Node = tuple[int, bool]  # an item's index, and whether this is its end
 
 
 @dataclass(eq=False)
-class Step:
+class PlanStep:
     """A node in the dependency graph: one task to enqueue for a plan item.
 
     `after` lists the nodes that it waits for. If `is_join` is True, the task does no work. It only bundles
@@ -32,19 +32,19 @@ class Step:
     """
 
     item: Item  # for a join, the first item that needs it
-    after: Sequence[Step]
+    after: Sequence[PlanStep]
     is_join: bool = False
 
 
-def steps_of(plan: Plan) -> list[Step]:
+def steps_of(plan: Plan) -> list[PlanStep]:
     """Return the tasks to create for a plan, sorted by dependencies, then priority, then file order.
 
     Raises `InvalidRequest` for a cycle, or for a reference that cannot be resolved.
     """
     sources = _edges(plan)
-    steps: list[Step] = []
-    joins: dict[tuple[Step, ...], Step] = {}
-    last: dict[_Node, Sequence[Step]] = {}  # the steps that must finish before a node is reached
+    steps: list[PlanStep] = []
+    joins: dict[tuple[PlanStep, ...], PlanStep] = {}
+    last: dict[_Node, Sequence[PlanStep]] = {}  # the steps that must finish before a node is reached
     for node in _in_order(plan.items, sources):
         item, is_end = plan.items[node[0]], node[1]
         before = [last[source] for source in sources[node] if last.get(source)]
@@ -55,7 +55,7 @@ def steps_of(plan: Plan) -> list[Step]:
         if len(after) > DEPENDENCIES_PER_TASK_MAX:
             after = _joined(item, after, joins, steps)
         if is_end and item.is_open:
-            steps.append(Step(item, after))
+            steps.append(PlanStep(item, after))
             after = (steps[-1],)
         last[node] = after
     return _chained(steps) if plan.is_sequential else _without_unused_joins(steps)
@@ -129,8 +129,8 @@ def _cycle_error(items: Sequence[Item], sources: dict[_Node, list[_Node]], stuck
 
 
 def _joined(
-    item: Item, after: Sequence[Step], joins: dict[tuple[Step, ...], Step], steps: list[Step]
-) -> Sequence[Step]:
+    item: Item, after: Sequence[PlanStep], joins: dict[tuple[PlanStep, ...], PlanStep], steps: list[PlanStep]
+) -> Sequence[PlanStep]:
     """Return a one-element list with a join: a no-op task that waits for all of `after`.
 
     A task can have at most 100 dependencies, so larger sets need a tree of joins. New joins are appended to
@@ -141,28 +141,28 @@ def _joined(
         groups = [tuple(after[start : start + size]) for start in range(0, len(after), size)]
         for group in groups:
             if len(group) > 1 and group not in joins:
-                joins[group] = Step(item, group, is_join=True)
+                joins[group] = PlanStep(item, group, is_join=True)
                 steps.append(joins[group])
         after = [joins.get(group, group[0]) for group in groups]
     return after
 
 
-def _without_unused_joins(steps: Sequence[Step]) -> list[Step]:
-    used: set[Step] = set()
+def _without_unused_joins(steps: Sequence[PlanStep]) -> list[PlanStep]:
+    used: set[PlanStep] = set()
     for step in reversed(steps):
         if not step.is_join or step in used:
             used.update((step, *step.after))
     return [step for step in steps if step in used]
 
 
-def _chained(steps: Iterable[Step]) -> list[Step]:
+def _chained(steps: Iterable[PlanStep]) -> list[PlanStep]:
     """Make the tasks run one at a time, by giving each the previous task as its only dependency.
 
     `steps` must already be in dependency order. Joins (no-op tasks that bundle dependencies) are no longer
     needed, and are dropped.
     """
-    chained: list[Step] = []
+    chained: list[PlanStep] = []
     for step in steps:
         if not step.is_join:
-            chained.append(Step(step.item, chained[-1:]))
+            chained.append(PlanStep(step.item, chained[-1:]))
     return chained

@@ -112,7 +112,7 @@ class Slots(Struct, frozen=True):
     task_ids: list[str]
 
 
-class Outcome(Struct, frozen=True):
+class ScheduleChanges(Struct, frozen=True):
     """The changes to save for one due schedule, apart from its new tasks.
 
     Depending on its `overlap` setting, a schedule that is still running may skip the new task or cancel the
@@ -132,7 +132,7 @@ class Plan(Struct, frozen=True):
     """
 
     new: NewTasks
-    outcomes: list[Outcome]
+    outcomes: list[ScheduleChanges]
     cancelled: Cancellation | None = None
     refusal: TesseraError | None = None  # why no task could be created; set only for a page of one schedule
 
@@ -172,7 +172,7 @@ def plan(tx: Transaction, runtime: Runtime, caller: Caller, page: list[Slots]) -
         except TesseraError as refusal:
             if len(page) <= 1:
                 refused = [
-                    Outcome(replace(entry.row, revision=entry.row.revision + 1), entry.task_ids)
+                    ScheduleChanges(replace(entry.row, revision=entry.row.revision + 1), entry.task_ids)
                     for entry in page
                 ]
                 return Plan(enqueue.plan(tx, runtime, caller, []), refused, refusal=refusal)
@@ -189,7 +189,7 @@ def _plan_together(
     new = enqueue.plan(tx, runtime, caller, list(chain.from_iterable(specs)))
     created = {task.task_id for task in new.tasks}
     resulting_ids = iter(new.task_ids)  # with a unique key, this may be an existing task
-    outcomes: list[Outcome] = []
+    outcomes: list[ScheduleChanges] = []
     replaced: list[TaskRow] = []
     for slots, wanted in zip(page, specs, strict=True):
         row, before = slots.row, unfinished.get(slots.row.name)
@@ -197,7 +197,7 @@ def _plan_together(
         for _ in wanted:
             last_task_id = next(resulting_ids)
         after = replace(row, revision=row.revision + 1, last_task_id=last_task_id)
-        outcome = Outcome(after, slots.task_ids[: len(slots.task_ids) - len(wanted)])
+        outcome = ScheduleChanges(after, slots.task_ids[: len(slots.task_ids) - len(wanted)])
         if row.overlap == "cancel" and before is not None and wanted[-1].task_id in created:
             replaced.append(before)
             outcome = replace(outcome, replaced=before.serial)

@@ -26,7 +26,7 @@ from tessera.service.request_parsing import (
     params_from_url,
 )
 from tessera.service.responses import NOSNIFF, Pairs, Response, ResponseWriter, Send, from_result
-from tessera.service.routes import Route, Target
+from tessera.service.routes import Route, RoutedOperation
 from tessera.steps.models import ReadStepBlob
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine
@@ -48,7 +48,7 @@ class BlobRoutes:
         self._engine = engine
         self._bodies = bodies
 
-    async def put(self, target: Target, caller: Caller, params: Model, request: Request) -> Response:
+    async def put(self, target: RoutedOperation, caller: Caller, params: Model, request: Request) -> Response:
         """Run an upload, reading the body in chunks and stopping at the size limit."""
         check_body_headers(request.headers, BLOB_BYTES_MAX)
         take = _BodyStream(request.receive).take
@@ -63,7 +63,7 @@ class BlobRoutes:
     async def get(
         self,
         route: Route,
-        target: Target,
+        target: RoutedOperation,
         caller: Caller,
         url_params: tuple[dict[str, str], dict[str, str]],
         request: Request,

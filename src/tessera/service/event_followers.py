@@ -13,7 +13,7 @@ from tessera.service.notifier import LOG, Notifier
 from tessera.service.request import Request
 from tessera.service.request_parsing import ClientDisconnected
 from tessera.service.responses import Pairs
-from tessera.service.routes import Target
+from tessera.service.routes import RoutedOperation
 from tessera.service.waiting import until_disconnect
 from tessera.storage.port import AsyncEngine
 
@@ -34,7 +34,7 @@ class EventStreams:
         self._stopping = True
 
     async def follow(
-        self, request: Request, target: Target, caller: Caller, params: Followed, headers: Pairs
+        self, request: Request, target: RoutedOperation, caller: Caller, params: Followed, headers: Pairs
     ) -> None:
         """Stream events until the client disconnects or the service stops.
 

@@ -37,7 +37,7 @@ from tessera.service.request_parsing import (
 from tessera.service.request_tracker import RequestTracker
 from tessera.service.response_writers import plain_head
 from tessera.service.responses import FastResponseWriter, Pairs
-from tessera.service.routes import BATCHES, Routes, Target
+from tessera.service.routes import BATCHES, RoutedOperation, Routes
 from tessera.service.waiting import LongPolling
 from tessera.storage.port import AsyncEngine
 
@@ -96,7 +96,7 @@ class FastPath:
         return request
 
 
-def _is_one_transaction(target: Target) -> bool:
+def _is_one_transaction(target: RoutedOperation) -> bool:
     row = target.row
     return not (
         row.reads
@@ -115,7 +115,7 @@ class FastRequest(Request):
     params: Model
     writer: FastResponseWriter
 
-    def __init__(self, fast_path: FastPath, target: Target, headers: Headers, client: Any) -> None:
+    def __init__(self, fast_path: FastPath, target: RoutedOperation, headers: Headers, client: Any) -> None:
         self._fast_path = fast_path
         self.target = target
         self.headers = headers

@@ -18,14 +18,14 @@ from tessera.queue.task_traces import of_tasks
 from tessera.service import tracing
 from tessera.service.metrics import GONE, outcome_of
 from tessera.service.request_parsing import ClientDisconnected, Receive
-from tessera.service.routes import Routes, Target
+from tessera.service.routes import RoutedOperation, Routes
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool  # imported lazily, on the first tool call
 
 log = logging.getLogger("tessera.service")
 
-RunOperation = Callable[[Target, Caller, Model, Receive, Callable[[], bool]], Awaitable[Any]]
+RunOperation = Callable[[RoutedOperation, Caller, Model, Receive, Callable[[], bool]], Awaitable[Any]]
 
 
 class AuthenticationFailed(Exception):
@@ -103,7 +103,7 @@ class Calls:
             if self._spans is not None:
                 self._spans.record_outcome(verb, verb, outcome)
 
-    async def _claim(self, target: Target, params: Claim, message: Message, request: Any) -> Any:
+    async def _claim(self, target: RoutedOperation, params: Claim, message: Message, request: Any) -> Any:
         """Run a claim that the client can cancel.
 
         Cancellation acts like a disconnect: the claim stops waiting, and any lease that it just acquired is

@@ -27,7 +27,7 @@ from tessera.service.claim_withdrawal import is_wait_or_withdrawal
 from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX, FastPath, FastRequest
 from tessera.service.key_cache import bearer_token
 from tessera.service.request_parsing import Headers
-from tessera.service.routes import Target
+from tessera.service.routes import RoutedOperation
 
 # A header in any other format is treated as part of the fixed bytes, which must match exactly.
 _VALUE: Final = re.compile(rb"[!-~]{1,255}")
@@ -57,7 +57,7 @@ class CachedHead:
     )  # fmt: skip
 
     def __init__(
-        self, head: bytes, gaps: list[re.Match[bytes]], target: Target, fixed_headers: Headers
+        self, head: bytes, gaps: list[re.Match[bytes]], target: RoutedOperation, fixed_headers: Headers
     ) -> None:
         starts = [*(gap.start(2) for gap in gaps), len(head)]
         self._prefix = head[: starts[0]]

@@ -18,11 +18,11 @@ _HEAD = {"GET": "HEAD"}
 BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # large requests, so few run concurrently
 
 
-class Target(Struct, frozen=True):
+class RoutedOperation(Struct, frozen=True):
     """An operation that a route can run, with its name and URL path template.
 
-    Create only one `Target` per operation, and reuse it. The storage engine batches calls only if they use
-    the same `run` object, and every `Target` has a different one.
+    Create only one instance per operation, and reuse it. The storage engine batches calls only if they use
+    the same `run` object, and every instance has a different one.
     """
 
     row: Row
@@ -39,7 +39,7 @@ class Route(Struct, frozen=True):
     """
 
     template: str
-    targets: dict[str, dict[str | None, Target]]
+    targets: dict[str, dict[str | None, RoutedOperation]]
 
     @property
     def allow(self) -> str:
@@ -47,7 +47,7 @@ class Route(Struct, frozen=True):
         heads = [_HEAD[method] for method in self.targets if method in _HEAD]
         return ", ".join([*sorted([*self.targets, *heads]), "OPTIONS"])
 
-    def target(self, method: str, fields: dict[str, str]) -> Target | None:
+    def target(self, method: str, fields: dict[str, str]) -> RoutedOperation | None:
         """Return the operation for an HTTP method, or None. HEAD is treated as GET.
 
         `fields` is the parsed query string. If operations share a path and method, a boolean parameter such
@@ -76,11 +76,13 @@ class Routes:
     """The routing table. A literal path takes precedence over a template."""
 
     def __init__(self, rows: Iterable[Row]) -> None:
-        by_template: dict[str, dict[str, dict[str | None, Target]]] = {}
+        by_template: dict[str, dict[str, dict[str | None, RoutedOperation]]] = {}
         for row in rows:
             if row.path is not None:
                 methods = by_template.setdefault(row.path, {})
-                methods.setdefault(row.method, {})[row.flag] = Target(row, row.run(), row.name, row.path)
+                methods.setdefault(row.method, {})[row.flag] = RoutedOperation(
+                    row, row.run(), row.name, row.path
+                )
         routes = [Route(template, targets) for template, targets in by_template.items()]
         self._fixed = {route.template: route for route in routes if "{" not in route.template}
         self._templated: dict[int, list[tuple[list[str], Route]]] = {}
@@ -95,7 +97,7 @@ class Routes:
             for _, route in candidates:
                 yield route
 
-    def by_verb(self) -> dict[str, Target]:
+    def by_verb(self) -> dict[str, RoutedOperation]:
         """Return every operation that is served over HTTP, keyed by name."""
         flags = (flag for route in self for flag in route.targets.values())
         return {target.row.name: target for targets in flags for target in targets.values()}

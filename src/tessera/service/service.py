@@ -58,7 +58,7 @@ from tessera.service.request_parsing import (
 )
 from tessera.service.request_tracker import RequestTracker
 from tessera.service.responses import Response, Send
-from tessera.service.routes import BATCHES, Routes, Target
+from tessera.service.routes import BATCHES, RoutedOperation, Routes
 from tessera.service.waiting import LongPolling
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, CommitSummary
@@ -222,7 +222,7 @@ class Service:
         return await self._keys.caller(secret, self._edge.address(request))
 
     async def _parse_params(
-        self, request: Request, target: Target, path_params: dict[str, str], fields: dict[str, str]
+        self, request: Request, target: RoutedOperation, path_params: dict[str, str], fields: dict[str, str]
     ) -> Model:
         row = target.row
         if row.method == "GET":
@@ -237,7 +237,9 @@ class Service:
         check_container_count(body)
         return body
 
-    async def _run(self, request: Request, target: Target, caller: Caller, params: Model) -> Response | None:
+    async def _run(
+        self, request: Request, target: RoutedOperation, caller: Caller, params: Model
+    ) -> Response | None:
         if isinstance(params, Followed) and params.follow and request.method == "GET":
             await self._followers.follow(request, target, caller, params, self._tracker.headers(request))
             return None
@@ -249,7 +251,7 @@ class Service:
 
     async def _run_operation(
         self,
-        target: Target,
+        target: RoutedOperation,
         caller: Caller,
         params: Model,
         receive: Receive,
@@ -263,7 +265,7 @@ class Service:
 
     async def _dispatch(
         self,
-        target: Target,
+        target: RoutedOperation,
         caller: Caller,
         params: Model,
         receive: Receive,

@@ -14,7 +14,7 @@ from tessera.core.trace_context import well_formed
 from tessera.queue import briefs
 from tessera.service.builtin_routes import GUIDE, HEALTHZ, METRICS, OPENAPI
 from tessera.service.request_parsing import Headers
-from tessera.service.routes import Target
+from tessera.service.routes import RoutedOperation
 from tessera.storage.port import AsyncEngine
 
 UNTRACED: Final = (HEALTHZ, METRICS, OPENAPI, GUIDE, "/docs", "/pages/")
@@ -44,7 +44,9 @@ def traceparent_of(headers: Headers) -> str | None:
     return None if value is None else well_formed(value.decode("latin-1"))
 
 
-async def annotate_span(spans: Any, engine: AsyncEngine, target: Target, params: Model, result: Any) -> None:
+async def annotate_span(
+    spans: Any, engine: AsyncEngine, target: RoutedOperation, params: Model, result: Any
+) -> None:
     """Add an operation's queue and task id to the current span, and link the span to the tasks' traces."""
     found: list[str] = spans.traces_in(result)
     task_id = getattr(params, "task_id", None)

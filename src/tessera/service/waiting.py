@@ -46,7 +46,7 @@ from tessera.service.claim_withdrawal import OpenClaim, OpenClaims, WithdrawnErr
 from tessera.service.metrics import Metrics
 from tessera.service.notifier import FEEDS, Notifier, task_channel, until_changed
 from tessera.service.request_parsing import ClientDisconnected, Receive
-from tessera.service.routes import Target
+from tessera.service.routes import RoutedOperation
 from tessera.service.waiting_claims import WaitingClaims
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, CommitSummary
@@ -105,7 +105,7 @@ class LongPolling:
 
     async def claim(
         self,
-        target: Target,
+        target: RoutedOperation,
         caller: Caller,
         params: Claim,
         receive: Receive,
@@ -136,7 +136,11 @@ class LongPolling:
         return result
 
     async def submit_and_claim(
-        self, target: Target, caller: Caller, params: SubmitAndClaim, is_disconnected: Callable[[], bool]
+        self,
+        target: RoutedOperation,
+        caller: Caller,
+        params: SubmitAndClaim,
+        is_disconnected: Callable[[], bool],
     ) -> Any:
         """Submit a worker's results, then claim its next tasks unless the service is too busy."""
         chained, result = self.chained.begin(caller, params, disconnected=is_disconnected()), None
@@ -151,7 +155,7 @@ class LongPolling:
 
     async def lite_claim(
         self,
-        target: Target,
+        target: RoutedOperation,
         caller: Caller,
         params: ClaimNext | ClaimTask,
         is_disconnected: Callable[[], bool],
@@ -181,7 +185,7 @@ class LongPolling:
         finally:
             self._lite.release()
 
-    async def read(self, target: Target, caller: Caller, params: Model, receive: Receive) -> Any:
+    async def read(self, target: RoutedOperation, caller: Caller, params: Model, receive: Receive) -> Any:
         """Run a read-only operation, long polling if `params.wait` is set.
 
         A long poll waits for a task to finish or for a feed to have new items.
@@ -193,7 +197,7 @@ class LongPolling:
 
     async def _attempt_claim(
         self,
-        target: Target,
+        target: RoutedOperation,
         caller: Caller,
         params: Claim,
         claim: OpenClaim,
@@ -218,7 +222,7 @@ class LongPolling:
         finally:
             self._metrics.record_latency(target.row.name, self.admission.release(permit, leased=leased))
 
-    async def _poll(self, target: Target, caller: Caller, params: AskTask | PollFeed) -> Any:
+    async def _poll(self, target: RoutedOperation, caller: Caller, params: AskTask | PollFeed) -> Any:
         until_us = self._runtime.elapsed_us() + int(params.wait * SECOND_US)
         channel = task_channel(params.task_id) if isinstance(params, AskTask) else FEEDS
         while True:

@@ -21,7 +21,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import called_checks, destinations
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.merge_queue import MergeQueue
-from tessera.swarm.landing.pipeline import Pipeline, Stage, Target
+from tessera.swarm.landing.pipeline import MergeTarget, Pipeline, Stage
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
 from tessera.swarm.lifecycle import sharing, tasks, workflow_budget
@@ -85,7 +85,7 @@ def create_worker(
         from tessera.swarm.pull_requests.target import PullRequestTarget
 
         assert forge is not None
-        target: Target = PullRequestTarget(
+        target: MergeTarget = PullRequestTarget(
             spec, forge, repository, checker, destination, review, say, runtime
         )
     else:

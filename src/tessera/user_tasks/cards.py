@@ -16,7 +16,7 @@ from tessera.queue import handover
 from tessera.storage.port import Transaction
 from tessera.user_tasks import stored
 from tessera.user_tasks.chains import Chain
-from tessera.user_tasks.loading import Loader, Step, by_serial
+from tessera.user_tasks.loading import CardTask, Loader, by_serial
 from tessera.user_tasks.names import RETURNED, Cause, round_of, short_title
 from tessera.user_tasks.stages import FINAL_STAGES, Position, Stage, Stages
 
@@ -133,7 +133,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
     queues = [request.queue] if request.queue else loader.queues
     is_complete = not queues or loader.add_queues(queues)
     stages = Stages(loader)
-    columns: dict[Stage, list[tuple[Chain[Step], Position]]] = {stage: [] for stage in Stage}
+    columns: dict[Stage, list[tuple[Chain[CardTask], Position]]] = {stage: [] for stage in Stage}
     chains = [chain for chain in stages.chains if chain.tasks[0].queue in queues]
     for chain in chains:
         position = stages.position(chain)
@@ -164,7 +164,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
 class CardMaker:
     """Builds the task cards of the swarm's kanban board, reading each task's title, agent and cost."""
 
-    def __init__(self, loader: Loader, stages: Stages, chains: Sequence[Chain[Step]]) -> None:
+    def __init__(self, loader: Loader, stages: Stages, chains: Sequence[Chain[CardTask]]) -> None:
         self._loader, self._stages = loader, stages
         steps = (step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts)
         self._spending = by_serial(loader.tx, "spending_of_tasks", steps)
@@ -172,7 +172,7 @@ class CardMaker:
         self._briefs: dict[int, bytes] = {}  # by serial
         self.checkpoints: dict[int, stored.Checkpoint] = {}  # of the cards' tasks and landings, by serial
 
-    def cards(self, entries: Sequence[tuple[Chain[Step], Position]]) -> list[Card]:
+    def cards(self, entries: Sequence[tuple[Chain[CardTask], Position]]) -> list[Card]:
         """Build a `Card` (a task's summary on the kanban board) for each task in `entries`."""
         tx, chains = self._loader.tx, [chain for chain, _ in entries]
         awaited = [each for _, position in entries for each in position.waits_for[:AWAITED_MAX]]
@@ -189,7 +189,7 @@ class CardMaker:
         return [self._card(chain, position, titles, workers) for chain, position in entries]
 
     def _card(
-        self, chain: Chain[Step], position: Position, titles: dict[str, str], workers: dict[int, str]
+        self, chain: Chain[CardTask], position: Position, titles: dict[str, str], workers: dict[int, str]
     ) -> Card:
         first, last = chain.tasks[0], chain.last
         rounds, agent, model = max(round_of(step.task_id)[0] for step in chain.tasks), "", ""
@@ -225,10 +225,10 @@ class CardMaker:
             can_cancel=last.row.state not in ENDED,
         )
 
-    def _brief(self, step: Step) -> _Brief:
+    def _brief(self, step: CardTask) -> _Brief:
         return stored.decode(self._briefs.get(step.row.serial), _Brief) or _Brief()
 
-    def _pull_request(self, chain: Chain[Step]) -> stored.Record | None:
+    def _pull_request(self, chain: Chain[CardTask]) -> stored.Record | None:
         for landing in reversed(chain.landings):
             saved = self.checkpoints.get(landing.row.serial)
             if saved and saved.pull_request and saved.pull_request.record.number is not None:
@@ -239,7 +239,7 @@ class CardMaker:
                     return stored.Record("", url=outcome.pull_request)
         return None
 
-    def _titles(self, steps: Sequence[Step]) -> dict[str, str]:
+    def _titles(self, steps: Sequence[CardTask]) -> dict[str, str]:
         tx = self._loader.tx
         full = handover.titles_of(tx, sorted({step.row.serial for step in steps})) if steps else {}
         briefs = {serial: stored.decode(text, object) for serial, text in self._briefs.items()}
@@ -250,5 +250,5 @@ class CardMaker:
         }
 
 
-def _claim_order(step: Step) -> tuple[int, int, str]:
+def _claim_order(step: CardTask) -> tuple[int, int, str]:
     return -step.row.priority, step.row.created_at, step.task_id

@@ -30,7 +30,7 @@ TASKS_MAX: Final = 1_500  # of each state
 _NO_SERIAL: Final = 2**53
 
 
-class Step(Struct, eq=False):
+class CardTask(Struct, eq=False):
     """A stored task that belongs to a card on the kanban board: an agent's task or a merge task.
 
     This is unrelated to durable steps. `row` is the task's database row.
@@ -57,7 +57,7 @@ def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
     )
 
 
-def by_serial(tx: Transaction, statement: str, steps: Iterable[Step], **params: Any) -> dict[int, Any]:
+def by_serial(tx: Transaction, statement: str, steps: Iterable[CardTask], **params: Any) -> dict[int, Any]:
     """Run a SQL statement for the tasks in `steps`, and return its rows by `serial` (internal task id).
 
     The statement must return at most one row per task.
@@ -76,7 +76,7 @@ class Loader:
     def __init__(self, tx: Transaction, caller: Caller) -> None:
         self.tx = tx
         self.queues = swarm_queues(tx, caller)
-        self.steps: dict[int, Step] = {}  # by serial
+        self.steps: dict[int, CardTask] = {}  # by serial
         self.outcomes: dict[str, stored.Outcome] = {}  # by the landing's id
         self._caller = caller
         names = {*self.queues, *(name + LANDING_QUEUE_SUFFIX for name in self.queues)}
@@ -122,7 +122,7 @@ class Loader:
                 *(tasks.tasks_by_id(self.tx, ids).values() if ids else ()),
             ]
 
-    def chains(self) -> list[Chain[Step]]:
+    def chains(self) -> list[Chain[CardTask]]:
         """Return one group per user-added task, holding the task, its retries and its merge tasks.
 
         The oldest group comes first. A group is left out if the caller's API key does not permit the original
@@ -140,9 +140,9 @@ class Loader:
         found, kinds = snapshot.chains(self.queues, replaced), self._caller.kinds
         return [chain for chain in found if kinds is None or chain.tasks[0].kind in kinds]
 
-    def _keep(self, rows: Iterable[TaskRow]) -> list[Step]:
+    def _keep(self, rows: Iterable[TaskRow]) -> list[CardTask]:
         new = {
-            row.serial: Step(row, row.task_id, name, row.kind, STATES[row.state], row.last_error)
+            row.serial: CardTask(row, row.task_id, name, row.kind, STATES[row.state], row.last_error)
             for row in rows
             if row.serial not in self.steps and (name := self._names.get(row.queue))
         }
@@ -150,7 +150,7 @@ class Loader:
         self._known.update(step.task_id for step in new.values())
         return list(new.values())
 
-    def _linked_ids(self, steps: list[Step]) -> set[str]:
+    def _linked_ids(self, steps: list[CardTask]) -> set[str]:
         done = [step for step in steps if step.row.state == DONE]
         ids = {derived_id("land", step.task_id) for step in done if step.queue in self.queues}
         ids.update(next_round_id(step.task_id) for step in steps if step.queue in self.queues)

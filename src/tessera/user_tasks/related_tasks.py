@@ -22,7 +22,7 @@ REQUEUES_MAX: Final = 20  # earlier tasks that are followed back
 Lookup = Callable[[str, bool], TaskView]  # gets a task by its id, or with True its latest replacement
 
 
-class Step(NamedTuple):
+class RelatedTask(NamedTuple):
     """A task that the user added, or one of its follow-up tasks.
 
     `role` says which: "task" (the user's task or a retry of it), "landing" (a merge task) or "rework" (the
@@ -71,7 +71,7 @@ class Lookups:
             return None
 
 
-def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
+def steps_of(lookup: Lookup, task_id: str) -> list[RelatedTask]:
     """Return the whole series of tasks that `task_id` belongs to, in run order.
 
     The series starts with the task that the user added, followed by its retries, merge tasks and rounds of
@@ -86,13 +86,13 @@ def steps_of(lookup: Lookup, task_id: str) -> list[Step]:
         landed = first.removeprefix("land:").removeprefix("tick:")
         lineage = records.lineage(original_id(first)) or (records.lineage(landed) if landed != first else [])
     chain, role = chains.follow(records, first), "task"
-    steps: list[Step] = []
+    steps: list[RelatedTask] = []
     for task in chain.tasks if chain else ():
         role = "rework" if round_of(task.task_id)[0] else role
         ids = (derived_id(prefix, task.task_id) for prefix in ("land", "tick"))
         steps += [
-            Step(role, task),
-            *(Step("landing", each) for name in ids for each in records.lineage(name)),
+            RelatedTask(role, task),
+            *(RelatedTask("landing", each) for name in ids for each in records.lineage(name)),
         ]
     known = {step.task.task_id for step in steps}
-    return steps + [Step("task", task) for task in own if task.task_id not in known]
+    return steps + [RelatedTask("task", task) for task in own if task.task_id not in known]

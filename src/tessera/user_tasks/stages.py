@@ -15,7 +15,7 @@ from tessera.queue.rows import ProgressRow, QuestionRow
 from tessera.reviews import questions as review_questions
 from tessera.user_tasks import acceptance, problems, stored
 from tessera.user_tasks.chains import Chain, Status
-from tessera.user_tasks.loading import TASKS_MAX, Loader, Step, by_serial
+from tessera.user_tasks.loading import TASKS_MAX, CardTask, Loader, by_serial
 from tessera.user_tasks.names import JOIN_KIND, WITHDRAWN
 from tessera.user_tasks.stored import Awaited
 
@@ -76,7 +76,7 @@ class Position(Struct, frozen=True):
     note: str = ""
     fraction: float | None = None
     ask: Ask | None = None
-    waits_for: tuple[Chain[Step], ...] = ()
+    waits_for: tuple[Chain[CardTask], ...] = ()
 
 
 class Stages:
@@ -113,7 +113,7 @@ class Stages:
         for row in handover.question_rows(tx, [number.value for number in numbers]) if numbers else ():
             self._questions.setdefault(row.serial, []).append(row)
 
-    def position(self, chain: Chain[Step]) -> Position:
+    def position(self, chain: Chain[CardTask]) -> Position:
         """Return the kanban column of a user's task, with a note on what the task is doing or waiting for."""
         last, row = chain.last, chain.last.row
         if last.state == "cancelled":
@@ -147,7 +147,7 @@ class Stages:
         note = f"Will be retried: {row.last_error}" if row.failures and row.last_error else ""
         return Position(Stage.QUEUED, row.created_at, note)
 
-    def _asked(self, step: Step, question: QuestionRow) -> Position:
+    def _asked(self, step: CardTask, question: QuestionRow) -> Position:
         schema: Any = stored.decode(question.answer_schema, object)
         problem = problems.kind_in(question.text, schema)
         is_review = review_questions.task_of(schema) is not None
@@ -172,7 +172,7 @@ class Stages:
             return Position(Stage.BLOCKED, question.asked_at, note, None, ask, (failed,) if failed else ())
         return Position(Stage.BLOCKED if problem else Stage.NEEDS_YOU, question.asked_at, text, ask=ask)
 
-    def _landing(self, landing: Step, line: str) -> Position:
+    def _landing(self, landing: CardTask, line: str) -> Position:
         progress, since = self._progress.get(landing.row.serial), landing.row.created_at
         saved = stored.decode(progress.checkpoint if progress else None, stored.Checkpoint)
         if saved and (not saved.review.approvers if saved.review else saved.awaits_reviewer):
@@ -185,7 +185,7 @@ class Stages:
             return Position(stage, since, line or stored.waiting_text(awaited, saved.pull_request.detail))
         return Position(Stage.CHECKING, since, line or "waiting to land")
 
-    def _awaited(self, serial: int, seen: set[int]) -> Iterator[Chain[Step]]:
+    def _awaited(self, serial: int, seen: set[int]) -> Iterator[Chain[CardTask]]:
         """Yield the unfinished tasks that the task `serial` depends on.
 
         A join task, which exists only to bundle many dependencies, is replaced by the tasks that it bundles.

@@ -69,7 +69,7 @@ class PreviousState:
     revoked: str = "[]"
 
 
-class Target:
+class RestorePath:
     """The path that a backup is restored to. Subclasses handle paths where a file already exists."""
 
     def __init__(self, path: str) -> None:
@@ -85,7 +85,7 @@ class Target:
         store_files.move_into_place(new_file, self.path, replace=False)
 
 
-class LockedTarget(Target):
+class LockedTarget(RestorePath):
     """An existing store that a restore is about to overwrite. The store is locked exclusively."""
 
     def __init__(self, path: str, connection: apsw.Connection) -> None:
@@ -108,7 +108,7 @@ class LockedTarget(Target):
         self._connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0)
 
 
-class DamagedTarget(Target):
+class DamagedTarget(RestorePath):
     """A restore destination that SQLite cannot read. Its files are renamed and kept."""
 
     def put(self, new_file: str, reach: Callable[[str], object]) -> None:
@@ -127,14 +127,14 @@ class DamagedTarget(Target):
 
 
 @contextmanager
-def target(path: str) -> Iterator[Target]:
+def target(path: str) -> Iterator[RestorePath]:
     """Lock `path` for a restore, and yield an object whose `put()` installs the backup there.
 
     `path` need not exist. If it does, it must be a store or a damaged file. Raises `Unavailable` if the store
     is in use, or if the file is another program's database.
     """
     if not os.path.lexists(path):
-        yield Target(path)
+        yield RestorePath(path)
         return
     connection = apsw.Connection(path, flags=apsw.SQLITE_OPEN_READWRITE)
     connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)  # leave a damaged file untouched

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from tessera.swarm.init.python import PIP, PYTHON
 from tessera.swarm.init.toolchain import Directory, Toolchain, table
-from tessera.swarm.init.workflows import DELIVERY, Job, Step
+from tessera.swarm.init.workflows import DELIVERY, Job, JobCommand
 
 # Each replacement removes a difference between two ways to write the same command.
 _SPELLINGS: Final = (
@@ -101,7 +101,7 @@ def _canonical(command: str) -> str:
     return command
 
 
-def _python(toolchain: Toolchain, root: Directory, steps: Sequence[Step]) -> Toolchain:
+def _python(toolchain: Toolchain, root: Directory, steps: Sequence[JobCommand]) -> Toolchain:
     def matching(pattern: re.Pattern[str]) -> list[str]:
         return [
             step.variables + PYTHON + step.command.removeprefix("python")
@@ -145,7 +145,7 @@ def _requirements(command: str, root: Directory) -> Iterator[str]:
                 yield shlex.join(["-e", word] if word.startswith(".") else [word])
 
 
-def _javascript(toolchain: Toolchain, root: Directory, steps: Sequence[Step]) -> Toolchain:
+def _javascript(toolchain: Toolchain, root: Directory, steps: Sequence[JobCommand]) -> Toolchain:
     scripts = table(root.json("package.json"), "scripts")
 
     def matching(pattern: re.Pattern[str]) -> list[str]:

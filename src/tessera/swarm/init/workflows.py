@@ -23,7 +23,7 @@ _VARIABLES: Final = ("DJANGO_SETTINGS_MODULE", "PYTHONPATH")  # others may descr
 _RUNS_TOX: Final = re.compile(r"(python3? -I?m |uvx .*|(uv|poetry|pipx) run .*)?\btox( |$)")
 
 
-class Step(NamedTuple):
+class JobCommand(NamedTuple):
     """One shell command of a CI job."""
 
     command: str
@@ -35,7 +35,7 @@ class Job(NamedTuple):
     """A CI job that verifies changes."""
 
     file: str
-    steps: list[Step]
+    steps: list[JobCommand]
     services: list[str]  # containers, such as a database
     calls: list[str]  # reusable workflows
 
@@ -66,7 +66,7 @@ def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
     return table(workflow, "jobs") if events - ({"push", "workflow_call"} if is_delivery else set()) else {}
 
 
-def _steps(workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[Step]:
+def _steps(workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[JobCommand]:
     before = (workflow | table(workflow, "default") | job).get("before_script")
     listed = (
         job["steps"]
@@ -85,7 +85,7 @@ def _steps(workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[Step]:
         yield from _commands("\n".join(_strings(step.get("run"))), env, is_portable=is_portable)
 
 
-def _tox(root: Directory) -> Iterator[Step]:
+def _tox(root: Directory) -> Iterator[JobCommand]:
     """Yield what tox does in all of its environments, as shell commands."""
     parser = configparser.ConfigParser(interpolation=None)
     with suppress(configparser.Error, KeyError):
@@ -111,14 +111,14 @@ def _tox(root: Directory) -> Iterator[Step]:
         yield from _commands(script, env, is_portable=not {"changedir", "change_dir"} & set(section))
 
 
-def _commands(script: str, env: dict[str, Any], *, is_portable: bool) -> Iterator[Step]:
+def _commands(script: str, env: dict[str, Any], *, is_portable: bool) -> Iterator[JobCommand]:
     values = ((name, value) for name in _VARIABLES for value in _strings(env.get(name)))
     variables = "".join(f"{name}={value} " for name, value in values if re.fullmatch(r"[\w./:]+", value))
     is_portable = is_portable and not _CONTEXT.search(script)
     for line in re.split(r"\n|&&", re.sub(r"(?m)(^|\s)#.*|\\\n", " ", script)):
         if (command := " ".join(line.split())) and command.isprintable():
             is_safe = bool(_LITERAL.fullmatch(command)) and not DELIVERY.search(command)
-            yield Step(command, is_portable and is_safe, variables)
+            yield JobCommand(command, is_portable and is_safe, variables)
 
 
 def _strings(value: object) -> list[str]:

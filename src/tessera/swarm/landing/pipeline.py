@@ -86,7 +86,7 @@ class Stage(Protocol):
         """
 
 
-class Target(Protocol):
+class MergeTarget(Protocol):
     """A way to merge a branch. The merge queue and pull requests both implement this protocol."""
 
     def land(self, candidate: Candidate) -> Outcome:
@@ -107,7 +107,7 @@ class Pipeline:
         self,
         repository: Repository,
         stages: Sequence[Stage],
-        target: Target,
+        target: MergeTarget,
         say: Callable[[str], object],
         attest: Callable[[Candidate, Landed], None],
         *,

@@ -93,12 +93,12 @@ class ToolRequests:
         request = tool.short.fill_in(arguments) if isinstance(tool, ShortTool) else arguments
         return await asyncio.to_thread(self._run, tool.row.name, request)
 
-    def _operation(self, message: Message) -> task_socket.Outcome:
+    def _operation(self, message: Message) -> task_socket.SocketReply:
         try:
             response = self._run(message.param("name", str), message.param("request", dict[str, Any]))
         except TesseraError as error:
-            return task_socket.Outcome(problem=error.problem())
-        return task_socket.Outcome(Raw(msgspec.json.encode(response)))
+            return task_socket.SocketReply(problem=error.problem())
+        return task_socket.SocketReply(Raw(msgspec.json.encode(response)))
 
     def _run(self, operation: str, request: dict[str, Any]) -> Any:
         if (context := self.context) is None:
