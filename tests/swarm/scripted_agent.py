@@ -12,7 +12,6 @@ import contextlib
 import itertools
 import json
 import os
-import select
 import socket
 import subprocess
 import sys
@@ -153,10 +152,8 @@ def turn(session: str, prompt: str, model: str) -> str:
                 if json.loads(line).get("method") == "session/cancel":
                     return "cancelled"
             sys.exit("the client has disconnected")  # a further step could not be completed
-        elif word == "cost":  # spend dollars, then give the client a moment to cancel the turn
+        elif word == "cost":  # spend dollars
             spend(session, float(rest))
-            if select.select([sys.stdin], [], [], 1)[0]:
-                return "cancelled"
         elif word == "await":
             while not (SESSIONS / rest).exists():
                 time.sleep(0.05)

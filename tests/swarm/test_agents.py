@@ -91,7 +91,9 @@ def test_an_agent_parks_or_splits_its_task(project: Project) -> None:
 
 def test_task_budget(project: Project) -> None:
     """A person is asked at each multiple of the budget, and the agent continues where it stopped."""
-    project.task("costly", "write a.txt one", "cost 3", "write b.txt two", "cost 1.5", "say Done.")
+    project.task(
+        "costly", "write a.txt one", "cost 3", "think", "write b.txt two", "cost 1.5", "think", "say Done."
+    )
     for dollars in ("2.00", "4.00"):
         invoke(project, *WORK, "--once", "--task-usd", "2")
         question = next_question(project)
@@ -269,7 +271,7 @@ def test_total_budget_of_a_queue(project: Project) -> None:
 
 def test_costs_of_a_crashed_attempt(project: Project) -> None:
     """The cost of a crashed attempt counts, so retries do not exceed the budget."""
-    project.task("costly", "cost 1.5", "crash always")
+    project.task("costly", "cost 1.5", "crash 1", "think")
     for _ in range(2):
         invoke(project, *WORK, "--once", "--task-usd", "2")
     question = next_question(project)
@@ -295,7 +297,7 @@ def test_repeated_failures_stop_the_worker(project: Project, monkeypatch: pytest
 
 def test_a_conversation_stays_with_its_program(project: Project) -> None:
     """Another program's worker resumes it with the original program, rules and budget."""
-    project.task("asks", "run cp README a.txt", "run cp README b.txt", "cost 3", "say Ran them.")
+    project.task("asks", "run cp README a.txt", "run cp README b.txt", "cost 3", "think")
     invoke(project, *WORK, "--once")
     original = json.dumps({"program": AGENT, "task_usd": 2, "answer_wait_seconds": 0})
     other = ("work", "fixes", "--worker", "other", "--agent", "false", "--allow", "all", "--resume", original)
