@@ -240,3 +240,18 @@ def test_a_commit_before_the_first_poll_is_announced(urls: list[str], other: Tes
             await asyncio.wait_for(announced.wait(), 10)
 
     asyncio.run(scenario())
+
+
+def test_a_read_whose_rows_keep_changing_is_retried_until_the_deadline(urls, runtime) -> None:
+    def newest(tx: Transaction, _: Runtime, writes: Iterator[int]) -> bytes:
+        serial = tx.all("tasks_page", after=0, limit=1_000)[-1].serial
+        if next(writes, None) is not None:
+            other.enqueue(queue="changing", kind="k", brief={})
+        return tx.one("brief_of", serial=serial).brief
+
+    with tessera.open(urls[0]) as other, closing(D1Engine(urls[0], runtime)) as engine:
+        other.define_queue("changing")
+        other.enqueue(queue="changing", kind="k", brief={})
+        assert engine.read(newest, iter(range(12))) == b"{}"
+        with pytest.raises(Unavailable, match="kept changing"):
+            engine.read(newest, iter(range(100)))

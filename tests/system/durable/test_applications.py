@@ -7,6 +7,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 import tessera
+from tessera.core.errors import Unavailable
 from tessera.durable import emit, record_cost
 from tests.support.streams import shown
 from tests.support.waiting import until
@@ -90,7 +91,10 @@ def test_a_map_stops_within_one_step_for_each_slot(workers, deployment):
         return app.task(flow, budget_usd=budget)
 
     def is_paused():
-        tasks = owner.tasks(state="ready", limit=1_000).tasks
+        try:
+            tasks = owner.tasks(state="ready", limit=1_000).tasks
+        except Unavailable:  # on D1, if the tasks are still changing at the deadline
+            return False
         return all(task.attempts for task in tasks) and len(tasks) + len(calls) == size
 
     handle = workers(declare).enqueue()

@@ -6,13 +6,14 @@ from typing import Any, Final
 
 from tessera.core.errors import Unavailable
 from tessera.storage.d1 import guards
+from tessera.storage.d1.backoff import CONFLICT_PAUSE_SECONDS_MAX
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.reads import Reads
 from tessera.storage.d1.transaction import D1Snapshot
 from tessera.storage.d1.worker import TooLarge
 from tessera.storage.port import Verb
 
-_TRIES_MAX: Final = 8  # attempts before a query gives up because of concurrent writes
+_RETRIES_MIN: Final = 7  # after concurrent writes, however long each attempt takes
 
 
 def run_query(database: Database, query: Verb, *args: Any) -> Any:
@@ -22,7 +23,8 @@ def run_query(database: Database, query: Verb, *args: Any) -> Any:
     retry fetches all the rows needed so far in a single round trip, which makes them consistent.
     """
     earlier: Reads | None = None
-    for _ in range(_TRIES_MAX):
+    backoff = database.backoff()
+    while earlier is None or backoff.wait(CONFLICT_PAUSE_SECONDS_MAX, retries_min=_RETRIES_MIN):
         reads = Reads(database, args)
         guessed = database.hints.reads_of(database, query, [args])
         if earlier is None:
