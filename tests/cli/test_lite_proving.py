@@ -9,11 +9,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-import apsw
 import pytest
 
 from tessera.library import Tessera
 from tests.lite.workspace_helpers import ROLE, put, set_up_workspace, won
+from tests.support.raw_sql import open_sqlite
 
 
 @pytest.fixture
@@ -44,7 +44,7 @@ def test_verify(cli: Any, topic: str, unreachable_url: str) -> None:
 
 def test_verify_detects_a_tampered_row(cli: Any, topic: str, url: str) -> None:
     """Verification exits 1 and names the tampered row, in text and in JSON."""
-    with closing(apsw.Connection(url)) as file:
+    with closing(open_sqlite(url)) as file:
         file.execute("update topic_messages set payer = '0.0.7' where sequence_number = 2")
     shown = cli("lite", "verify", code=1).stdout
 

@@ -12,6 +12,7 @@ import apsw
 import pytest
 
 import tessera
+from tests.support.raw_sql import open_sqlite
 
 
 def corrupt(url: str, sql: str) -> None:
@@ -156,7 +157,7 @@ def test_every_command_reports_a_damaged_store(tmp_path, cli, command) -> None:
 
     assert "not a SQLite database" in result.stderr + result.stdout
     with pytest.raises(apsw.NotADBError):
-        apsw.Connection(str(path)).execute("select * from sqlite_schema")
+        open_sqlite(path).execute("select * from sqlite_schema")
 
 
 def test_backup_rejects_devices_and_pipes(cli, enqueue, tmp_path) -> None:

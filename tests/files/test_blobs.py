@@ -9,11 +9,11 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
-import apsw
 import pytest
 
 from tessera.core.errors import TesseraError
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused, unchanged
 
 VERBS = ("put_blob", "get_blob", "blob_meta")
@@ -32,7 +32,7 @@ def sha256(data: bytes) -> str:
 
 def corrupt(harness: StoreHarness, sql: str) -> None:
     """Corrupt the stored chunks, as a failing disk would."""
-    with closing(apsw.Connection(str(harness.path))) as file:
+    with closing(open_sqlite(harness.path)) as file:
         file.execute(sql)
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import random
 from contextlib import closing
 
-import apsw
 import pytest
 
 from tessera.core.errors import TesseraError
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
 VERBS = ("define_bucket", "buckets")
@@ -19,7 +19,7 @@ AT_THE_START = ["cases", "kits", "nouns", "provisions", "traces", "verbs"]
 def totals(harness: StoreHarness) -> dict[str, tuple[int, int]]:
     """Return each bucket's stored totals, after checking them against its objects."""
     kept = {bucket.name: (bucket.objects, bucket.bytes) for bucket in harness.store.buckets()}
-    with closing(apsw.Connection(str(harness.path))) as file:
+    with closing(open_sqlite(harness.path)) as file:
         counted = file.execute(
             "select b.name, count(o.key), coalesce(sum(o.size), 0) from buckets b "
             "left join object_heads h using (bucket) "

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import apsw
 import psycopg
 import pytest
 from click.testing import CliRunner
@@ -16,6 +15,7 @@ from tessera.limits import resources
 from tessera.storage.sqlite.migrate import MIGRATIONS
 from tessera.testing import World
 from tests.limits.scene import Scene
+from tests.support.raw_sql import open_sqlite
 
 ODD = ["a//b/c/", "/x/y", "//z", 'q"+u/\\é/😀', "https://example.org/v1", "plain"]
 FIRST_DATA_STATEMENT = "insert into lock_requests"
@@ -53,7 +53,7 @@ def test_stored_tasks_follow_the_new_rules(
         ]
     (path,) = (MIGRATIONS / "postgres" if engine == "postgres" else MIGRATIONS).glob("*_lock_requests.sql")
     text = path.read_text(encoding="utf-8")
-    connection = psycopg.connect(url, autocommit=True) if engine == "postgres" else apsw.Connection(url)
+    connection = psycopg.connect(url, autocommit=True) if engine == "postgres" else open_sqlite(url)
     connection.execute(";".join([*undo, text[text.index(FIRST_DATA_STATEMENT) :]]))
     stored = connection.execute("select uses from tasks where task_id = 'q-odd'").fetchall()
     connection.close()

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import apsw
 import msgspec
 import pytest
 
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
 VERBS = ("requeue",)
@@ -91,7 +91,7 @@ def test_a_requeued_child_becomes_a_root(harness: StoreHarness) -> None:
 
 def test_a_damaged_brief(harness: StoreHarness, dead: str) -> None:
     """A task with a corrupt brief cannot be requeued."""
-    file = apsw.Connection(str(harness.path))
+    file = open_sqlite(harness.path)
     file.execute("update briefs set brief = '{}'")
     file.close()
     refused(harness, "invalid_state", harness.store.requeue, dead)

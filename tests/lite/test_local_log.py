@@ -26,6 +26,7 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World, die_at
 from tests.lite.log_helpers import NOON_US, TOPIC, chained, done, message
+from tests.support.raw_sql import open_sqlite
 
 LOG = LocalLog()
 APPENDS = str(Path(__file__).parent / "appends.py")
@@ -182,7 +183,7 @@ def plan_of(connection: apsw.Connection, name: str) -> list[str]:
 
 def test_appends_and_reads_use_an_index(engine: DirectEngine, tmp_path: Path) -> None:
     """Neither appending nor reading walks a topic: each of their statements seeks in an index."""
-    connection = apsw.Connection(str(tmp_path / "store.db"))
+    connection = open_sqlite(tmp_path / "store.db")
     for name in ("topic_head", "topic_messages", "move_topic", "add_topic_message"):
         plan = plan_of(connection, name)
         assert [line for line in plan if line.startswith("SCAN t") or "TEMP B-TREE" in line] == [], name
@@ -190,7 +191,7 @@ def test_appends_and_reads_use_an_index(engine: DirectEngine, tmp_path: Path) ->
 
 def test_pending_proofs_use_their_index(engine: DirectEngine, tmp_path: Path) -> None:
     """The search for pending proofs uses their index and scans no other claims."""
-    connection = apsw.Connection(str(tmp_path / "store.db"))
+    connection = open_sqlite(tmp_path / "store.db")
     for name in ("topics_pending", "proofs_pending"):
         (line,) = plan_of(connection, name)
         assert re.match(r"S(CAN|EARCH) claims USING (COVERING )?INDEX claims_pending", line), name

@@ -17,6 +17,7 @@ from tessera.lite.local_log import LocalLog
 from tessera.lite.models import Claimed, ClaimNext, ClaimTask, TopicMessage
 from tessera.lite.winner import winners
 from tessera.storage.operations import Operation, PauseStep, ReadStep, VerbStep
+from tests.support.raw_sql import open_sqlite
 
 ROLE = "role_writer"
 SECRETS = ("the title", "the brief of it", "what it starts from")
@@ -69,7 +70,7 @@ def won(store: Tessera, queue: str = "drafts", agent: str = "agt_ann", **more: A
 
 def file_of(store: Tessera) -> apsw.Connection:
     """Open a direct connection to the store's database file."""
-    return apsw.Connection(store._transport._engine._writer.connection.filename)
+    return open_sqlite(store._transport._engine._writer.connection.filename)
 
 
 def messages(store: Tessera) -> list[LiteClaim]:

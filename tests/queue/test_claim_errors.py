@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-import apsw
 import pytest
 
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
 WORKERS = ["w", "w" * 200, "€" * 200, "\n", " ", "\U0001f600" * 200, "a\nb", "<script>"]
@@ -112,7 +112,7 @@ DAMAGE = {
 
 def damaged(harness: StoreHarness, how: str) -> None:
     """Corrupt the first task's brief, as a faulty disk or program would."""
-    file = apsw.Connection(str(harness.path))
+    file = open_sqlite(harness.path)
     file.execute(DAMAGE[how])
     file.close()
 

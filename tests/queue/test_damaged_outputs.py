@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import apsw
 import pytest
 
 import tessera
 from tessera.testing import World
+from tests.support.raw_sql import open_sqlite
 
 
 def test_a_success_with_an_error_is_whole(store: tessera.Tessera) -> None:
@@ -35,7 +35,7 @@ def test_a_damaged_output_is_withheld(tmp_path: Path, world: World, damage: str)
         dependent = store.enqueue(queue="q", kind="k", brief={}, depends_on=[child])
         lease = store.claim("q", "w")
         receipt = store.submit(child, lease.fencing_token, {"sum": 1}, idempotency_key="once")
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     connection.execute(f"update results set output = {damage}")
     connection.close()
     with tessera.open(path, runtime=world.runtime()) as store:

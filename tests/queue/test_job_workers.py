@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
-import apsw
 import psycopg
 import pytest
 
@@ -14,6 +13,7 @@ import tessera
 from tessera.storage.sqlite.migrate import MIGRATIONS
 from tessera.testing import World
 from tests.support.harness import LAPSE, StoreHarness
+from tests.support.raw_sql import open_sqlite
 
 DAY_SECONDS = 86_400
 COSTS = {"killed": 4.0, "released": 2.0, "cancelled": 1.0}
@@ -65,7 +65,7 @@ def test_the_upgrade_finds_workers_in_the_event_log(harness: StoreHarness, url: 
     is_file = url.endswith(".db")
     [migration] = (MIGRATIONS if is_file else MIGRATIONS / "postgres").glob("*_job_workers.sql")
     _, backfill = migration.read_text().split(";", 1)
-    with closing(apsw.Connection(url) if is_file else psycopg.connect(url, autocommit=True)) as connection:
+    with closing(open_sqlite(url) if is_file else psycopg.connect(url, autocommit=True)) as connection:
         connection.execute("update jobs set worker = null")
         assert costs_by_worker(harness.store) == {"unknown": 7.0}
         connection.execute(backfill)

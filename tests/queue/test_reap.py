@@ -6,10 +6,10 @@ import json
 import threading
 from contextlib import closing
 
-import apsw
 import pytest
 
 from tests.support.harness import LAPSE, StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused
 
 VERBS = ("reap",)
@@ -152,7 +152,7 @@ def test_damage_does_not_stop_time(harness: StoreHarness, damage: str) -> None:
     harness.store.park("parked", parked.fencing_token, "why", LAPSE)
     harness.enqueue(task_id="late", delay_seconds=LAPSE, priority=3)
     harness.enqueue("r", task_id="other", delay_seconds=LAPSE)
-    with closing(apsw.Connection(str(harness.path))) as connection:
+    with closing(open_sqlite(harness.path)) as connection:
         connection.execute(damage + " where queue = 1" * (";" in damage))
     harness.world.pass_seconds(LAPSE)
     done: list[object] = []

@@ -5,11 +5,10 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Any
 
-import apsw
-
 from tessera.core.names import REFLEXES
 from tessera.recall.models import DeadEnd, Recalled, ReflexMatch
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
 VERBS = ("match_reflex",)
@@ -122,7 +121,7 @@ def test_damage_on_disk(harness: StoreHarness) -> None:
     learn(harness, "b", "rotate keys")
     task_id = harness.dead(kind="rotate")
     harness.store.close()
-    with closing(apsw.Connection(str(harness.path))) as file:
+    with closing(open_sqlite(harness.path)) as file:
         file.execute("update records set value = cast(x'ff7b' as text) where key in ('a', ?)", (task_id,))
     harness.reopened()
     assert keys(harness, "rotate keys") == [("b", True)]

@@ -7,7 +7,6 @@ import threading
 from contextlib import closing
 from typing import Any
 
-import apsw
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -16,6 +15,7 @@ from tessera.core.limits import NOUN_TEXT_BYTES_MAX, SCENT_TOKENS_MAX
 from tessera.library import Tessera
 from tessera.recall.models import NounScent
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
 VERBS = ("search_nouns",)
@@ -220,7 +220,7 @@ def test_damage_on_disk(harness: StoreHarness) -> None:
     harness.store.put_record("s", "k", {"word": "sound"})
     harness.store.put_object("nouns", "o", b"sound bytes")
     harness.store.close()
-    with closing(apsw.Connection(str(harness.path))) as file:
+    with closing(open_sqlite(harness.path)) as file:
         file.execute("update records set value = cast(x'ff00fe' as text)")
         file.execute("update chunks set bytes = x'00ff'")
     harness.reopened()

@@ -19,6 +19,7 @@ from tessera.library import Tessera
 from tessera.storage.sqlite.migrate import migrations, schema
 from tessera.testing import World
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused
 from tests.system.crash.points import named_in
 
@@ -173,7 +174,7 @@ def test_verify_compares_kept_roots(proved: Path) -> None:
     assert harness.store.verify(roots=[kept]).findings == []
     with pytest.raises(InvalidRequest):
         harness.store.verify(roots=[kept.replace("\n599\n", "\n1\n")])
-    raw = apsw.Connection(str(harness.path))
+    raw = open_sqlite(harness.path)
     raw.execute("update removed_tasks set at = at + 1 where leaf = 300")
     found = [(one.thing, one.check) for one in harness.store.verify(roots=[kept]).findings]
     assert found == [("signed root", "removed"), ("nodes of level 1", "removed"), ("tree", "removed")]

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from contextlib import closing
 
-import apsw
-
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
 TASK = {"queue": "q", "kind": "k", "brief": {}}
@@ -21,7 +20,7 @@ def test_a_new_expression_is_rejected(harness: StoreHarness) -> None:
 def test_a_stored_expression_keeps_working(harness: StoreHarness) -> None:
     """It can be defined again unchanged, paused and resumed, and it stays due every hour."""
     harness.store.define_schedule("s", task=TASK, cron="0 * * * *", missed="all", overlap="allow")
-    with closing(apsw.Connection(str(harness.path))) as connection:
+    with closing(open_sqlite(harness.path)) as connection:
         connection.execute("update schedules set cron = ?", (OVERSIZED,))
     store = harness.reopened()
 

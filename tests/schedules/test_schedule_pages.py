@@ -5,9 +5,8 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Any
 
-import apsw
-
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 
 
 def define(harness: StoreHarness, name: str, overlap: str = "wait", **task: Any) -> None:
@@ -30,7 +29,7 @@ def test_a_faulty_schedule_does_not_affect_its_neighbours(harness: StoreHarness)
     """
     for name in "abcde":
         define(harness, name)
-    with closing(apsw.Connection(str(harness.path))) as connection:
+    with closing(open_sqlite(harness.path)) as connection:
         connection.execute("update schedules set timezone = 'No/Where' where name = 'b'")
         connection.execute("update schedules set task = '{}' where name = 'd'")
     assert next_minute(harness) == [("a", "ready"), ("c", "ready"), ("e", "ready")]

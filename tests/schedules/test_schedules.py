@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-import apsw
 import pytest
 
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
 VERBS = ("define_schedule", "schedules", "run_schedule", "remove_schedule")
@@ -124,7 +124,7 @@ def test_a_task_that_can_no_longer_be_made(harness: StoreHarness) -> None:
 def test_a_schedule_that_this_machine_cannot_read(harness: StoreHarness) -> None:
     """The schedule is paused and does not block claims."""
     harness.store.define_schedule("s", task=TASK, cron="0 * * * *")
-    file = apsw.Connection(str(harness.path))
+    file = open_sqlite(harness.path)
     file.execute("update schedules set timezone = 'Gone/Zone'")
     file.close()
     harness.world.pass_seconds(HOUR)

@@ -27,6 +27,7 @@ from tests.service.tools import (
     session,
     talk,
 )
+from tests.support.raw_sql import open_sqlite
 
 TOKEN_BYTES = 4
 
@@ -125,9 +126,7 @@ def test_h02_a_cancelled_submit_can_be_retried(service: RunningService) -> None:
     ended = of(lease, output=1, idempotency_key="mine")
 
     async def act(client: Client) -> Any:
-        import apsw
-
-        other = apsw.Connection(str(service.store))
+        other = open_sqlite(service.store)
         other.execute("begin immediate")
         try:
             with pytest.raises((TimeoutError, MCPError)):

@@ -9,7 +9,6 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random
 
-import apsw
 import pytest
 
 import tessera
@@ -18,6 +17,7 @@ from tessera.core.timestamps import rfc3339
 from tessera.testing import World
 from tests.statistics.scenario import Workload
 from tests.statistics.test_recount import catch_up, small_pages  # noqa: F401
+from tests.support.raw_sql import open_sqlite
 from tests.system.released.fixtures import HERE
 from tests.upkeep.migration_helpers import SimulatedCrash
 
@@ -29,7 +29,7 @@ def test_the_history_of_a_released_store_is_counted(tmp_path: Path, version: str
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.4 added filters
         archive.extractall(tmp_path, [item for item in archive if item.name.startswith("./tessera.db")])
     path = str(tmp_path / "tessera.db")
-    with closing(apsw.Connection(path)) as file:
+    with closing(open_sqlite(path)) as file:
         assert not file.table_exists(None, "statistics")
         ((last_at,),) = file.execute("select max(at) from events")
     world, since = World(now_us=last_at + SECOND_US), rfc3339(last_at - DAY_SECONDS * SECOND_US)

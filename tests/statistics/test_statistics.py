@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import apsw
 import pytest
 from click.testing import CliRunner
 
@@ -16,6 +15,7 @@ from tessera.statistics import rollup, selection
 from tessera.statistics.tally import OTHER_WORKERS
 from tests.statistics.test_recount import catch_up
 from tests.support.harness import LAPSE, StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged
 
 VERBS = ("statistics", "update_statistics")
@@ -101,7 +101,7 @@ def test_buckets_are_bounded(harness: StoreHarness, monkeypatch: pytest.MonkeyPa
     catch_up(harness.store)
     total = harness.store.statistics(since).total.totals
     assert (total.done, total.cost_usd) == (7, 5.5)
-    file = apsw.Connection(str(harness.path))
+    file = open_sqlite(harness.path)
     assert list(file.execute("select span, count(distinct start) from statistics group by span")) == [
         (60, 1),
         (3_600, 1),

@@ -9,10 +9,9 @@ import warnings
 from collections.abc import Callable
 from contextlib import closing
 
-import apsw
-
 import tessera
 from tessera.library import Tessera
+from tests.support.raw_sql import open_sqlite
 
 TIMEOUT_SECONDS = 20  # how long to wait for a child's output
 
@@ -77,7 +76,7 @@ def make_store(path: str) -> str:
 
 def holds(path: str, number: int) -> None:
     """Assert that the store is intact and has `number` ready tasks."""
-    with closing(apsw.Connection(path)) as file:
+    with closing(open_sqlite(path)) as file:
         assert file.execute("pragma integrity_check").get == "ok"
     with tessera.open(path) as store:
         counts = store.counts(recount=True)

@@ -15,6 +15,7 @@ from tessera.storage.catalogue import Dialect
 from tessera.storage.sqlite.writer import Writer
 from tessera.testing import World
 from tessera.wake.store import Store as WakeStore
+from tests.support.raw_sql import open_sqlite
 
 HOT = (
     "next_ready", "earliest_due", "due_in_queue", "lapsed_in_queue", "task_named", "task_numbered",
@@ -110,7 +111,7 @@ def test_a_batch_of_records_seeks_each_head(writer: Writer) -> None:
 def test_every_statement_fits_the_schema_and_its_row(writer: Writer, tmp_path: Path) -> None:
     """Each statement's columns match its row type. Statements load lazily, so only this test checks all."""
     WakeStore(str(tmp_path / "wake.db"), World().runtime()).close()
-    wakes = apsw.Connection(str(tmp_path / "wake.db"))
+    wakes = open_sqlite(tmp_path / "wake.db")
     for connection, statements in (
         (writer.connection, catalogue.stores()),
         (wakes, catalogue.load(("wake",))),

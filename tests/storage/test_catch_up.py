@@ -5,7 +5,6 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-import apsw
 import pytest
 
 import tessera
@@ -13,6 +12,7 @@ from tessera.core.limits import NOUNS_PER_CATCH_UP
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
 from tests.lite.workspace_helpers import put, set_up_workspace, won
+from tests.support.raw_sql import open_sqlite
 
 MIGRATION = next(text for _, name, text in migrate.migrations() if name == "recall")
 NEW = ("nouns", "reflexes", "nouns_words", "reflexes_words", "reflexes_parts")
@@ -20,7 +20,7 @@ NEW = ("nouns", "reflexes", "nouns_words", "reflexes_words", "reflexes_parts")
 
 def upgraded(path: Path) -> None:
     """Drop the search tables and rerun their migration, so that nothing is indexed."""
-    with closing(apsw.Connection(str(path))) as file:
+    with closing(open_sqlite(path)) as file:
         for table in NEW:
             file.execute(f"drop table {table}")
         file.execute(MIGRATION)
@@ -56,7 +56,7 @@ def test_an_older_store_is_indexed_by_the_reaper(old: Path, world: World) -> Non
         assert recalled.matches[0].exact
         assert store.match_reflex("parser").warnings[0].kind == "compile"
         assert store.verify().ok
-    with closing(apsw.Connection(str(old))) as file:
+    with closing(open_sqlite(old)) as file:
         assert file.execute("select count(*) from nouns").get == 2 * (2 * NOUNS_PER_CATCH_UP + 7) + 2
         assert file.execute("select count(*) from meta where name = 'catch_up'").get == 0
 
@@ -91,7 +91,7 @@ def test_workspace_tasks_are_not_indexed(tmp_path: Path, world: World) -> None:
 
 def test_damage_does_not_stop_indexing(old: Path, world: World) -> None:
     """Unreadable entries are indexed by key only, and the rest in full."""
-    with closing(apsw.Connection(str(old))) as file:
+    with closing(open_sqlite(old)) as file:
         file.execute("update records set value = cast(x'fffe00' as text) where key in ('n-5', 'r')")
         file.execute("update briefs set brief = cast(x'ff' as text)")
         file.execute("delete from blobs where sha256 = (select sha256 from objects where key = 'k-5')")

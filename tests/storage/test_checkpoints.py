@@ -10,7 +10,6 @@ from queue import SimpleQueue
 from typing import Any
 from unittest.mock import Mock
 
-import apsw
 import pytest
 
 import tessera
@@ -23,6 +22,7 @@ from tessera.storage.sqlite import checkpoints, wal
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tests.storage.loop_scenarios import SPEC, run_scenario
+from tests.support.raw_sql import open_sqlite
 
 
 def test_a_long_wal_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,7 +72,7 @@ def test_the_wal_stays_short_under_readers(tmp_path: Path, monkeypatch: pytest.M
     log = tmp_path / "s.db-wal"
 
     async def scenario(engine: LoopEngine) -> None:
-        reader = apsw.Connection(str(tmp_path / "s.db"))
+        reader = open_sqlite(tmp_path / "s.db")
         reader.execute("begin").fetchall()
         reader.execute("select count(*) from tasks").fetchall()
         while log.stat().st_size < 6 << 20:
@@ -102,7 +102,7 @@ def test_wal_restarts_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(Checkpointer, "_restart_wal", note)
     with tessera.open(str(tmp_path / "s.db")) as store:
         store.define_queue("q")
-        reader = apsw.Connection(str(tmp_path / "s.db"))
+        reader = open_sqlite(tmp_path / "s.db")
         reader.execute("begin").fetchall()
         reader.execute("select count(*) from tasks").fetchall()
         checkpointer = Checkpointer(str(tmp_path / "s.db"))
@@ -133,7 +133,7 @@ def test_a_long_reader_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.Mon
         requeue(engine, *args)
 
     async def scenario(engine: LoopEngine) -> None:
-        reader = apsw.Connection(str(tmp_path / "s.db"))
+        reader = open_sqlite(tmp_path / "s.db")
         reader.execute("begin").fetchall()
         reader.execute("select count(*) from tasks").fetchall()
         while log.stat().st_size < 1 << 20:

@@ -10,13 +10,13 @@ import sys
 import time
 from pathlib import Path
 
-import apsw
 import pytest
 
 import tessera
 from tessera.core.errors import Unavailable
 from tessera.core.limits import DISK_CHECK_SECONDS
 from tessera.testing import World
+from tests.support.raw_sql import open_sqlite
 from tests.support.rights import WITHOUT_ROOTS_RIGHT
 
 HOLDS_THE_CHECKPOINT_LOCK = """
@@ -105,7 +105,7 @@ def test_a_damaged_file_is_reported(tmp_path: Path) -> None:
         store.define_queue("q")
         for number in range(200):
             store.enqueue(queue="q", kind="k", brief={"n": number})
-    apsw.Connection(str(path)).execute("pragma wal_checkpoint(truncate)").fetchall()
+    open_sqlite(path).execute("pragma wal_checkpoint(truncate)").fetchall()
     blob = bytearray(path.read_bytes())
     blob[8 * 4096 :] = b"\x5a" * (len(blob) - 8 * 4096)
     path.write_bytes(bytes(blob))

@@ -16,6 +16,7 @@ import tessera
 from tessera.core.errors import Unavailable
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
+from tests.support.raw_sql import open_sqlite
 
 SCHEMA_OF = "select type, name, tbl_name, sql from sqlite_schema where name not like 'sqlite_%' order by name"
 
@@ -93,7 +94,7 @@ def test_an_older_store_is_migrated_when_opened(tmp_path: Path, world: World) ->
         (directory / f"{version:04d}_{name}.sql").write_text(text)
     (directory / f"{len(known) + 1:04d}_more.sql").write_text("create table more (a integer) strict;")
     (directory / f"{len(known) + 2:04d}_column.sql").write_text("alter table more add column b text;")
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     migrate.migrate(connection, world.runtime(), directory)
     migrate.migrate(connection, world.runtime(), directory)
 
@@ -115,7 +116,7 @@ def test_a_failed_migration_is_rolled_back(tmp_path: Path, world: World) -> None
         (directory / f"{version:04d}_{name}.sql").write_text(text)
     (directory / f"{len(known) + 1:04d}_good.sql").write_text("create table good (a integer) strict;")
     (directory / f"{len(known) + 2:04d}_bad.sql").write_text("create table bad (a integer); create tab;")
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     with pytest.raises(apsw.SQLError):
         migrate.migrate(connection, world.runtime(), directory)
 
@@ -137,7 +138,7 @@ def test_a_newer_store_is_rejected(tmp_path: Path, world: World) -> None:
     """A store from a newer version is rejected and left unchanged."""
     path = str(tmp_path / "s.db")
     tessera.open(path, runtime=world.runtime()).close()
-    apsw.Connection(path).execute("insert into migrations values (99, 'later', 0)")
+    open_sqlite(path).execute("insert into migrations values (99, 'later', 0)")
     before = Path(path).read_bytes()
 
     with pytest.raises(Unavailable, match=r"written by a newer Tessera .schema 99.*upgrade"):
@@ -151,7 +152,7 @@ def test_an_upgrade_by_another_process_is_reported(tmp_path: Path) -> None:
     with tessera.open(path) as store:
         store.define_queue("q")
         task_id = store.enqueue(queue="q", kind="k", brief={})
-        with closing(apsw.Connection(path)) as newer:
+        with closing(open_sqlite(path)) as newer:
             newer.execute("alter table tasks add column more integer not null default 0")
             newer.execute("insert into migrations select max(version) + 1, 'more', 1 from migrations")
         for call in (lambda: store.claim("q", "w"), lambda: store.task(task_id), store.tasks):
@@ -164,7 +165,7 @@ def test_an_upgrade_by_another_process_is_reported(tmp_path: Path) -> None:
 def test_foreign_files_are_rejected(tmp_path: Path) -> None:
     """A foreign database, a text file, a directory and a missing directory each give a specific error."""
     foreign = tmp_path / "foreign.db"
-    apsw.Connection(str(foreign)).execute("create table theirs (a)")
+    open_sqlite(foreign).execute("create table theirs (a)")
     (tmp_path / "text.db").write_text("this is not a database, it is a shopping list " * 50)
     for name, words in (
         ("foreign.db", "not a Tessera store"),
@@ -174,7 +175,7 @@ def test_foreign_files_are_rejected(tmp_path: Path) -> None:
     ):
         with pytest.raises(Unavailable, match=words):
             tessera.open(str(tmp_path / name))
-    assert apsw.Connection(str(foreign)).execute("select count(*) from sqlite_schema").get == 1
+    assert open_sqlite(foreign).execute("select count(*) from sqlite_schema").get == 1
 
 
 def test_unknown_urls_are_rejected(tmp_path: Path) -> None:
@@ -250,7 +251,7 @@ def test_a_held_write_lock_times_out(tmp_path: Path, world: World, monkeypatch: 
     path = str(tmp_path / "s.db")
     with tessera.open(path, runtime=world.runtime()) as store:
         store.define_queue("q")
-        holder = apsw.Connection(path)
+        holder = open_sqlite(path)
         holder.execute("begin immediate")
         with pytest.raises(Unavailable) as raised:
             store.enqueue(queue="q", kind="k", brief={})

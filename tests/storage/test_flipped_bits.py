@@ -7,11 +7,11 @@ import random
 from contextlib import closing
 from pathlib import Path
 
-import apsw
 import pytest
 
 import tessera
 from tessera.testing import World
+from tests.support.raw_sql import open_sqlite
 
 PAGE = 4_096
 FLIPS = 150
@@ -23,7 +23,7 @@ def test_corrupt_blobs_are_never_returned(tmp_path: Path, caplog: pytest.LogCapt
     data = hashlib.shake_256(b"whole").digest(1_200_000)
     with tessera.open(str(path), runtime=world.runtime()) as store:
         name = store.put_blob(data)
-    with closing(apsw.Connection(str(path))) as file:
+    with closing(open_sqlite(path)) as file:
         of_chunks = "from dbstat where name in ('chunks', 'sqlite_autoindex_chunks_1')"
         pages = [row[0] for row in file.execute(f"select pageno {of_chunks}")]
         trees = [row[0] for row in file.execute(f"select pageno {of_chunks} and pagetype != 'overflow'")]

@@ -9,7 +9,6 @@ import threading
 from pathlib import Path
 from typing import Any
 
-import apsw
 import pytest
 
 import tessera
@@ -29,6 +28,7 @@ from tessera.storage.sqlite.loop_engine import GATHER_VERBS_MAX, SPLIT_VERBS_MIN
 from tessera.surface import SURFACE
 from tessera.testing import World
 from tests.storage.loop_scenarios import SPEC, commits, run_scenario, slow_disk
+from tests.support.raw_sql import open_sqlite
 
 
 def test_turns_share_a_commit(tmp_path: Path, world: World) -> None:
@@ -246,7 +246,7 @@ def test_operations_queue_while_another_process_holds_the_lock(tmp_path: Path, w
     """While another process holds the write lock, operations queue in order and the loop keeps running."""
 
     async def scenario(engine: LoopEngine) -> list[str]:
-        holder = apsw.Connection(str(tmp_path / "s.db"))
+        holder = open_sqlite(tmp_path / "s.db")
         holder.execute("begin immediate")
         order: list[str] = []
         specs = [TaskSpec(queue="q", kind="k", brief=Raw(b"{}"), task_id=f"t{n}") for n in range(5)]
@@ -270,7 +270,7 @@ def test_a_long_held_lock_times_out(tmp_path: Path, world: World) -> None:
     """Queued operations fail with a definite `unavailable` if the write lock is held too long."""
 
     async def scenario(engine: LoopEngine) -> None:
-        holder = apsw.Connection(str(tmp_path / "s.db"))
+        holder = open_sqlite(tmp_path / "s.db")
         holder.execute("begin immediate")
         request = engine.submit(enqueue, OWNER, SPEC)
         await asyncio.sleep(0.01)  # long enough to find the lock taken

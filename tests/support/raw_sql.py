@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Any, Protocol
 
 import apsw
@@ -23,7 +24,18 @@ class Raw(Protocol):
 
 def connect(store: str) -> Raw:
     """Connect to the store at a file path or PostgreSQL URL."""
-    return Database(store) if store.startswith("postgresql://") else apsw.Connection(store)
+    return Database(store) if store.startswith("postgresql://") else open_sqlite(store)
+
+
+def open_sqlite(path: str | Path, *, read_only: bool = False) -> apsw.Connection:
+    """Open a SQLite file with a connection that waits for locks.
+
+    An open store writes and checkpoints in the background, so a plain `apsw.Connection` sometimes fails.
+    """
+    flags = apsw.SQLITE_OPEN_READONLY if read_only else apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
+    connection = apsw.Connection(str(path), flags=flags)
+    connection.set_busy_timeout(30_000)
+    return connection
 
 
 def dicts(connection: Raw, sql: str) -> list[dict[str, Any]]:

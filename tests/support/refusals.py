@@ -14,6 +14,7 @@ import pytest
 import tessera
 from tessera.core.errors import TesseraError
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 
 Dump = dict[str, list[tuple[Any, ...]]]
 
@@ -168,7 +169,7 @@ ELSEWHERE = frozenset({"method_not_allowed", "rate_limited"})
 
 def dump(path: Path) -> Dump:
     """Return every row of every table in a store file, except the time of the last write."""
-    with closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)) as file:
+    with closing(open_sqlite(path, read_only=True)) as file:
         return _rows(file)
 
 
@@ -185,7 +186,7 @@ def refusals_store_nothing(path: Path) -> Iterator[None]:
 
     Comparing rows is slow, so they are compared only if SQLite reports a commit.
     """
-    connections = [apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY) for _ in range(2)]
+    connections = [open_sqlite(path, read_only=True) for _ in range(2)]
     with closing(connections[0]) as before, closing(connections[1]) as after:
         # Pin a snapshot. Unlike a select, the pragma does so without parsing the schema.
         before.execute("begin; pragma schema_version").fetchall()
@@ -250,7 +251,7 @@ def _dump_after_overdue_work(harness: StoreHarness, queue: str) -> Dump:
     """
     with tempfile.TemporaryDirectory(prefix="twin-") as directory:
         copy = Path(directory) / "twin.db"
-        with closing(apsw.Connection(str(harness.path))) as file:
+        with closing(open_sqlite(harness.path)) as file:
             file.execute("vacuum into ?", (str(copy),))
         with tessera.open(str(copy), runtime=harness.world.runtime()) as store:
             assert store.claim(queue, "settles", kinds=[]) is None

@@ -8,13 +8,14 @@ from typing import Any
 import apsw
 
 from tessera.library import Tessera
+from tests.support.raw_sql import open_sqlite
 
 Tables = dict[str, list[dict[str, Any]]]
 
 
 def file_of(store: Tessera) -> apsw.Connection:
     """Open a separate connection to the store's file."""
-    return apsw.Connection(store._transport._engine._writer.connection.filename)
+    return open_sqlite(store._transport._engine._writer.connection.filename)
 
 
 def tables(store: Tessera) -> Tables:

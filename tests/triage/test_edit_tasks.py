@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from contextlib import closing
 
-import apsw
-
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
 VERBS = ("edit_tasks",)
@@ -75,7 +74,7 @@ def test_a_stale_unique_key_does_not_block_a_requeue(harness: StoreHarness) -> N
     harness.queue("other", max_attempts=1)
     moved = harness.enqueue(unique_key="u")
     harness.store.edit_tasks([moved], queue="other")
-    with closing(apsw.Connection(str(harness.path))) as file:
+    with closing(open_sqlite(harness.path)) as file:
         file.execute("update unique_keys set queue = (select queue from queues where name = 'q')")
     lease = harness.claim("other")
     harness.enqueue("other", unique_key="u")

@@ -10,6 +10,7 @@ import tessera
 from tessera import models
 from tessera.testing import World
 from tests.alerts.rules import poll_once
+from tests.support.raw_sql import open_sqlite
 
 
 def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
@@ -78,7 +79,7 @@ def build(store: tessera.Tessera, world: World) -> dict[str, Any]:
 
 def sql(path: str, text: str) -> None:
     """Run SQL directly on a store's file, bypassing Tessera."""
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     connection.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
     connection.execute(text).fetchall()
     connection.close()
@@ -86,7 +87,7 @@ def sql(path: str, text: str) -> None:
 
 def contents(path: str) -> dict[str, list[tuple[Any, ...]]]:
     """Return every row of every table."""
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     tables = [name for (name,) in connection.execute("select name from sqlite_schema where type = 'table'")]
     with connection:
         rows = {table: sorted(connection.execute(f"select * from {table}"), key=repr) for table in tables}

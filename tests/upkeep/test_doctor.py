@@ -8,7 +8,6 @@ import sys
 from collections import namedtuple
 from pathlib import Path
 
-import apsw
 import psutil
 import pytest
 
@@ -19,6 +18,7 @@ from tessera.testing import World
 from tessera.upkeep import doctor
 from tessera.upkeep.backup import backup
 from tessera.upkeep.models import Advice, Diagnosis
+from tests.support.raw_sql import open_sqlite
 from tests.support.rights import WITHOUT_ROOTS_RIGHT
 from tests.upkeep.conftest import SampleStore
 from tests.upkeep.sample_data import contents, sql
@@ -99,7 +99,7 @@ def test_foreign_files_are_reported(sample: SampleStore) -> None:
     """A text file, another program's database and a newer store each get their own message."""
     directory = sample.directory
     (directory / "text").write_text("a shopping list " * 1_000)
-    apsw.Connection(str(directory / "foreign")).execute("create table theirs (a)")
+    open_sqlite(directory / "foreign").execute("create table theirs (a)")
     only(diagnose(sample, str(directory / "text")), "file", "not a SQLite database")
     only(diagnose(sample, str(directory / "foreign")), "file", "not a Tessera store")
     sql(sample.path, f"insert into migrations values ({len(migrations()) + 1}, 'later', 0)")
@@ -149,7 +149,7 @@ def test_missing_permissions_are_reported(
 
 def test_damaged_pages_are_reported(sample: SampleStore) -> None:
     """Damaged pages are reported with a fix, and the checks of the contents are skipped."""
-    connection = apsw.Connection(sample.path)
+    connection = open_sqlite(sample.path)
     connection.execute("pragma wal_checkpoint(truncate)").fetchall()
     root = connection.execute("select rootpage from sqlite_schema where name = 'tasks_of_parent'").get
     connection.close()

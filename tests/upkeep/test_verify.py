@@ -6,7 +6,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import apsw
 import pytest
 
 import tessera
@@ -14,6 +13,7 @@ from tessera.core.errors import InvalidRequest, ScopeDenied
 from tessera.core.limits import FINDINGS_PER_CHECK_MAX
 from tessera.testing import LoopThread, open_on_loop, temporary_store
 from tests.lite.workspace_helpers import put, set_up_workspace, won
+from tests.support.raw_sql import open_sqlite
 from tests.upkeep.conftest import SampleStore
 from tests.upkeep.damage import DAMAGE, SERIAL
 from tests.upkeep.sample_data import sql
@@ -81,7 +81,7 @@ def test_damaged_pages_are_found(sample: SampleStore) -> None:
 
 def test_a_destroyed_table_does_not_hide_the_rest(sample: SampleStore) -> None:
     """Damage that aborts a query produces findings instead of an exception."""
-    connection = apsw.Connection(sample.path)
+    connection = open_sqlite(sample.path)
     connection.execute("pragma wal_checkpoint(truncate)").fetchall()
     root = connection.execute("select rootpage from sqlite_schema where name = 'briefs'").get
     connection.close()

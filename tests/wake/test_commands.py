@@ -12,11 +12,11 @@ import sqlite3
 import subprocess
 from pathlib import Path
 
-import apsw
 import pytest
 
 from tessera.wake.errors import BodyTooLarge, Storage
 from tessera.wake.paths import run_directory, state_directory
+from tests.support.raw_sql import open_sqlite
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.test_tmux import attach, until_deferred
 
@@ -152,9 +152,8 @@ def test_recent_keystroke_defers_a_wake(daemon: Daemon, tmux: Tmux) -> None:
 def test_locked_store_returns_a_retryable_error(wake_harness: WakeHarness) -> None:
     """A send fails without storing anything while the message store is locked."""
     wake_harness.file_endpoint()
-    other = apsw.Connection(
-        wake_harness.service.store.path
-    )  # in-process locks only work within one SQLite library
+    # In-process locks only work within one SQLite library.
+    other = open_sqlite(wake_harness.service.store.path)
     other.execute("begin immediate")
     with pytest.raises(Storage) as raised:
         wake_harness.send()

@@ -11,7 +11,6 @@ from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
 
-import apsw
 import pytest
 
 import tessera
@@ -24,6 +23,7 @@ from tessera.testing import World
 from tessera.worker import Context, Worker
 from tessera.worker.store_access import LoopTransport, async_view
 from tests.storage.forked import Child
+from tests.support.raw_sql import open_sqlite
 
 TASK = {"queue": "q", "kind": "k", "brief": {}}
 TIMEOUT_SECONDS = 20
@@ -119,7 +119,7 @@ def test_checkpoints_run_but_not_on_the_loop(store: Tessera, monkeypatch: pytest
 def test_writes_wait_in_order_for_another_writer_while_the_loop_runs(store: Tessera, path: str) -> None:
     async def main() -> None:
         async with viewed(store) as view:
-            with closing(apsw.Connection(path)) as other:
+            with closing(open_sqlite(path)) as other:
                 other.execute("begin immediate")
                 first = asyncio.ensure_future(view.enqueue(TASK))
                 assert await is_pending(first)

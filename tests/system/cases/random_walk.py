@@ -8,9 +8,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-import apsw
-
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.system.cases.crashable_store import CrashableStore
 from tests.system.cases.races import attempt
 
@@ -53,7 +52,7 @@ MUST_BE_EMPTY = {
 
 def assert_invariants(path: Path) -> None:
     """Assert that no query in `MUST_BE_EMPTY` finds a violation."""
-    with closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)) as file:
+    with closing(open_sqlite(path, read_only=True)) as file:
         for violation, query in MUST_BE_EMPTY.items():
             assert file.execute(query).fetchall() == [], violation
 

@@ -9,10 +9,10 @@ import time
 from contextlib import closing
 from typing import Any
 
-import apsw
 import pytest
 
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused
 from tests.system.cases.crashable_store import CrashableStore
 from tests.system.crash.files import assert_files_consistent
@@ -106,7 +106,7 @@ def test_b14_put_is_atomic_under_crashes(harness: StoreHarness) -> None:
     crashable, nth = CrashableStore(harness), 1
     outcomes = set()
     while crashable.crash_during(lambda: put(harness, data), nth):
-        with closing(apsw.Connection(str(harness.path))) as file:
+        with closing(open_sqlite(harness.path)) as file:
             assert_files_consistent(file)
         stored = bool(harness.store.list_objects("nouns").objects)
         outcomes.add(stored)

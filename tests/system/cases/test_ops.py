@@ -10,7 +10,6 @@ import threading
 from pathlib import Path
 from typing import Any
 
-import apsw
 import pytest
 
 import tessera
@@ -24,6 +23,7 @@ from tessera.storage.sqlite.migrate import migrations
 from tessera.surface import SURFACE
 from tessera.testing import World, die_at
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.system.cases.processes import DRAIN, run_to_success, start_python
 from tests.system.cases.races import rounds
 from tests.system.crash import upgrade
@@ -69,7 +69,7 @@ def test_o01_persistent_lock_raises_unavailable(
     nothing.
     """
     lease = harness.leased()
-    holder = apsw.Connection(str(harness.path))
+    holder = open_sqlite(harness.path)
     holder.execute("begin immediate")
     harness.store._transport._engine._writer.connection.set_busy_timeout(50)
     with pytest.raises(Unavailable, match="lock") as raised:
@@ -88,7 +88,7 @@ def test_o02_store_is_created_once(tmp_path: Path, number: int) -> None:
     code = "import sys, tessera; sys.stdin.readline(); tessera.open(sys.argv[1]).close()"
     run_to_success([start_python(code, path) for _ in range(6)])
 
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     assert connection.execute("pragma journal_mode").get == "wal"
     assert [row[0] for row in connection.execute("select version from migrations")] == [
         version for version, *_ in migrations()
@@ -117,7 +117,7 @@ def test_o03_migration_is_applied_once(tmp_path: Path) -> None:
     processes = [subprocess.Popen(command) for _ in range(6)]
 
     assert [process.wait(60) for process in processes] == [0] * 6
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     columns = [row[1] for row in connection.execute("pragma table_info(queues)")]
     assert columns.count("colour") == 1
     assert connection.execute("select brief from briefs").fetchall() == [('{"kept":true}',)]

@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import apsw
 import pytest
 
 import tessera
@@ -22,6 +21,7 @@ from tessera.core.limits import NESTING_LEVELS_MAX
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrate, migrations
 from tessera.testing import World
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.system.cases.processes import DRAIN, start_python
 from tests.system.cases.races import attempt, rounds
 
@@ -215,7 +215,7 @@ def test_o14_recount_reads_one_snapshot(harness: StoreHarness) -> None:
 def test_o15_first_version_store_is_upgraded(tmp_path: Path, world: World) -> None:
     """O15: a store from the first schema version opens with correct counts and working dependencies."""
     path = str(tmp_path / "s.db")
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     connection.execute(f"pragma application_id = {APPLICATION_ID}")
     directory = tmp_path / "migrations"
     directory.mkdir()

@@ -5,11 +5,11 @@ from __future__ import annotations
 import logging
 from functools import partial
 
-import apsw
 import pytest
 
 from tessera.queue.retry_delay import delay_seconds
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused
 from tests.system.cases.crashable_store import CrashableStore
 from tests.system.cases.races import rounds, run_concurrently
@@ -147,7 +147,7 @@ def test_r09_dead_letter_and_tombstone_are_atomic(
     """R09: a task does not become dead if its tombstone cannot be written, and both succeed on a retry."""
     harness.queue("q", max_attempts=1)
     lease = harness.leased()
-    stray = apsw.Connection(str(harness.path))  # the API does not allow writes to this record store
+    stray = open_sqlite(harness.path)  # the API does not allow writes to this record store
     stray.execute("insert into records values ('negative.knowledge', ?, 1, '{}', 0)", (lease.task_id,))
     if way == "lapse":
         harness.world.pass_seconds(10)
@@ -174,7 +174,7 @@ def test_r10_corrupt_task_does_not_block_queue(harness: StoreHarness) -> None:
     for corrupt_brief in ("'{}'", "cast(x'7bff7d' as text)", "'{\"a\":'", "''"):
         bad = harness.enqueue(priority=9)
         good = [harness.enqueue() for _ in range(5)]
-        file = apsw.Connection(str(harness.path))
+        file = open_sqlite(harness.path)
         file.execute(
             f"update briefs set brief = {corrupt_brief} where serial = (select max(serial) from briefs) - 5"
         )

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-import apsw
 import pytest
 
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused
 
 CHILD = {"brief": {}, "kind": "c"}
@@ -218,7 +218,7 @@ def test_d17_removed_effect_class(harness: StoreHarness) -> None:
     """D17: removing an effect class from a stored grant takes effect on the next operation."""
     parked = harness.parked(effect_class="write-internal").task_id
     key = harness.key(effect_classes=["read", "write-internal"])
-    file = apsw.Connection(str(harness.path))
+    file = open_sqlite(harness.path)
     file.execute("update keys set grant_json = replace(grant_json, ',\"write-internal\"', '')")
     file.close()
     refused(harness, "scope_denied", key.resume, parked, 1)

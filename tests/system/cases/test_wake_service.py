@@ -10,12 +10,12 @@ import subprocess
 import sys
 from contextlib import closing
 
-import apsw
 import pytest
 
 from tessera.testing import DEATH
 from tessera.wake.errors import NoService
 from tessera.wake.limits import LEASE_MS
+from tests.support.raw_sql import open_sqlite
 from tests.system.cases.races import LONG
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.test_patience import WrappedTerminal
@@ -29,7 +29,7 @@ TMUX_POINTS = ["wake.tmux.pasted", "wake.tmux.entered"]
 def shorten_lease(daemon: Daemon) -> None:
     """Make the lease that a crashed service left expire soon after a restart, except with TESSERA_LONG=1."""
     if not LONG:
-        with closing(apsw.Connection(str(daemon.directory / "state" / "wake.db"))) as file:
+        with closing(open_sqlite(daemon.directory / "state" / "wake.db")) as file:
             file.execute("update messages set lease_expires_at = lease_expires_at - ?", (LEASE_MS - 2_000,))
 
 

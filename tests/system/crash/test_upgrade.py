@@ -6,12 +6,12 @@ import shutil
 import sys
 from pathlib import Path
 
-import apsw
 import pytest
 
 import tessera
 from tessera.storage.sqlite.migrate import MIGRATIONS, migrations
 from tessera.testing import die_at
+from tests.support.raw_sql import open_sqlite
 from tests.system.crash import upgrade
 
 NEXT = ("alter table queues add column colour text;", "create table shapes (name text) strict;")
@@ -35,7 +35,7 @@ def test_crash_during_upgrade(tmp_path: Path, nth: int) -> None:
     upgrade.run(path, str(directory))
 
     assert _versions(path) == list(range(1, known + len(NEXT) + 1))
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     assert connection.execute("select colour from queues").fetchall() == [(None,)]
     assert connection.execute("select task_id from tasks join briefs using (serial)").get == task_id
     assert connection.execute("pragma integrity_check").get == "ok"
@@ -53,7 +53,7 @@ def test_crash_during_store_creation(tmp_path: Path, nth: int) -> None:
 
 
 def _versions(path: str) -> list[int]:
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     versions = [
         version for (version,) in connection.execute("select version from migrations order by version")
     ]

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import apsw
 import pytest
 
 import tessera
 from tessera.core.canonical_json import receipt_hash
 from tessera.testing_postgres import database
+from tests.support.raw_sql import open_sqlite
 
 
 @pytest.fixture(params=["file", "database"])
@@ -49,7 +49,7 @@ def test_stored_nul_survives_migration_between_engines(tmp_path: Path, postgres:
         store.define_queue("q", max_attempts=1)
         task = store.enqueue(queue="q", kind="k", brief={})
         store.submit(task, store.claim("q", "w").fencing_token, None, "key", ok=False, error="?")
-    file = apsw.Connection(first)
+    file = open_sqlite(first)
     file.execute(
         "update results set error = ?, sha256 = ?", (error, receipt_hash(task, 1, False, "null", error))
     )

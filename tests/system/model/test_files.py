@@ -16,7 +16,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-import apsw
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -25,6 +24,7 @@ import tessera
 from tessera.core.errors import TesseraError
 from tessera.core.limits import UPLOAD_SECONDS
 from tessera.testing import World
+from tests.support.raw_sql import open_sqlite
 from tests.system.crash.files import assert_files_consistent
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
@@ -159,7 +159,7 @@ class Files(RuleBasedStateMachine):
         if not intact:
             return
         name = data.draw(st.sampled_from(intact))
-        with closing(apsw.Connection(self.path)) as file:
+        with closing(open_sqlite(self.path)) as file:
             file.execute(
                 "update chunks set bytes = cast(x'ff' || substr(bytes, 2) as blob) where chunk = 0 "
                 "and upload = (select upload from blobs where sha256 = ?)",
@@ -199,7 +199,7 @@ class Files(RuleBasedStateMachine):
             assert self.check_outcome(code, lambda name=name: self.store.get_blob(name)) in (body, None)
         assert len(self.store.events(limit=10_000)) == self.event_count
         if not self.damaged:
-            with closing(apsw.Connection(self.path)) as file:
+            with closing(open_sqlite(self.path)) as file:
                 assert_files_consistent(file)
 
     def history(self, bucket: str, key: str) -> list[Any]:

@@ -25,6 +25,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.names import EVENT_TYPES
 from tessera.testing import World
+from tests.support.raw_sql import open_sqlite
 from tests.system.model.spec.entities import wire_time
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
@@ -249,7 +250,7 @@ class Records(RuleBasedStateMachine):
         """Compare every version, head, feed item and new event with the model."""
         if not hasattr(self, "handles"):
             return
-        with closing(apsw.Connection(self.path, flags=apsw.SQLITE_OPEN_READONLY)) as file, file:
+        with closing(open_sqlite(self.path, read_only=True)) as file, file:
             found: dict[Name, list[Version]] = {}
             for store, key, version, value, at in file.execute(
                 "select store, key, version, value, created_at from records order by store, key, version"

@@ -7,7 +7,6 @@ import logging
 from contextlib import closing
 from typing import Any
 
-import apsw
 import msgspec
 import pytest
 
@@ -16,6 +15,7 @@ from tessera.core.limits import DAY_SECONDS
 from tessera.surface import SURFACE
 from tests.support.example_requests import REQUESTS
 from tests.support.harness import StoreHarness
+from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import EVERY_VERB, REFUSALS, refusals_store_nothing, refused
 
 VERBS = sorted(SURFACE)
@@ -129,7 +129,7 @@ def test_an_unexpected_error_is_internal(
     """An operation on a store with a missing table fails with `internal`, reveals no cause and stores
     nothing.
     """
-    with caplog.at_level(logging.CRITICAL, "tessera"), closing(apsw.Connection(str(populated.path))) as file:
+    with caplog.at_level(logging.CRITICAL, "tessera"), closing(open_sqlite(populated.path)) as file:
         file.execute("alter table events rename to lost")
         error = refused(populated, "internal", populated.raw, operation, body(operation))
         file.execute("alter table lost rename to events")

@@ -12,6 +12,7 @@ from typing import Any
 import apsw
 
 import tessera
+from tests.support.raw_sql import open_sqlite
 from tests.system.crash.files import assert_files_consistent
 from tests.system.powercut.disk import DiskTrace
 from tests.system.powercut.test_power_cut import trace
@@ -22,7 +23,7 @@ CUTS = 60
 
 def check(path: str, acknowledged: list[Any]) -> None:
     """Assert that blobs, objects and totals are consistent and that acknowledged objects are readable."""
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     assert connection.execute("pragma integrity_check").get == "ok"
     assert_files_consistent(connection)
     connection.close()

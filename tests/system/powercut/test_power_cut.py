@@ -27,6 +27,7 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.surface import SURFACE
 from tests.support.long_runs import cases
+from tests.support.raw_sql import open_sqlite
 from tests.system.powercut.disk import DiskTrace, RecordingVFS
 
 LONG = "TESSERA_LONG" in os.environ
@@ -64,7 +65,7 @@ def cut_everywhere(trace: DiskTrace, directory: Path) -> None:
 
 def check(path: str, acknowledged: list[tuple[str, Any]]) -> None:
     """Assert that the store opens, is consistent and contains every acknowledged write."""
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     assert connection.execute("pragma integrity_check").get == "ok"
     held = "select serial from leases except select serial from tasks where state = 1"
     free = "select serial from tasks where state = 1 except select serial from leases"

@@ -59,7 +59,6 @@ class Fleet(ExitStack):
         """Lock the file, kill the service or crash PostgreSQL."""
         if self.kind == "file":
             with closing(raw_sql.connect(self._path)) as connection:
-                connection.execute("pragma busy_timeout = 60000")
                 connection.execute("begin immediate")
                 yield
         elif self.kind == "http":

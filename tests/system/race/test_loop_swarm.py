@@ -12,7 +12,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-import apsw
 import pytest
 
 import tessera
@@ -24,6 +23,7 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import real_runtime
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
+from tests.support.raw_sql import open_sqlite
 
 CALLERS = 300
 ACTIONS = 60 if "TESSERA_LONG" in os.environ else 16
@@ -178,7 +178,7 @@ def test_many_callers_on_one_loop(tmp_path: Path) -> None:
     path, receipts = str(tmp_path / "s.db"), {}
     asyncio.run(run_callers(path, receipts))
 
-    connection = apsw.Connection(path)
+    connection = open_sqlite(path)
     assert connection.execute("pragma integrity_check").get == "ok"
     assert connection.execute("select count(*) from meta where name = 'broken'").get == 0
     leased = set(connection.execute("select serial, fencing_token from tasks where state = 1"))
