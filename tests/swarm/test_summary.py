@@ -297,3 +297,21 @@ def test_when_a_drain_is_stuck(store: tessera.Tessera, world: World) -> None:
     scenario.add("follows", depends_on=[store.enqueue(queue="other", kind="task", brief={})])
     assert not is_stuck_after(20)
     assert not watcher.is_empty()
+
+
+@pytest.mark.parametrize("change", ["claimed", "released"])
+def test_a_landing_that_changes_state_between_reads_is_awaited(store, world, monkeypatch, change) -> None:
+    """The landing is leased whenever the ready ones are listed, but not just before, or not just after."""
+    Scenario(store)
+    store.enqueue(queue="work.landing", kind=landing_tasks.KIND, brief={})
+    find_all = drain.find_all
+
+    def find_while_leased(*args, **filters):
+        lease = store.claim("work.landing", "lander")
+        found = list(find_all(*args, **filters))
+        if change == "released":
+            store.release(lease.task_id, lease.fencing_token)
+        return found
+
+    monkeypatch.setattr(drain, "find_all", find_while_leased)
+    assert Drain(store, ["work"], world.runtime()).is_landing()

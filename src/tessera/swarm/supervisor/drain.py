@@ -57,9 +57,10 @@ class Drain:
             now = self._store.counts().as_of
             waiting = pull_requests.waiting(self._store, queue)
             blocked |= {task.task_id for task, _ in waiting if (task.not_before or now) > now}
-            if self._store.backlog(queue).leased or any(
-                task.task_id not in blocked for task in find_all(self._store, queue, state="ready")
-            ):
+            ready = {task.task_id for task in find_all(self._store, queue, state="ready")}
+            # The counts are one snapshot, so they include a task that was leased during the listing.
+            counts = self._store.counts().queues[queue]
+            if ready - blocked or counts.leased or counts.ready > len(ready):
                 return True
         return False
 
