@@ -54,6 +54,21 @@ def test_unchanged_code_passes_without_effects(any_cli: Cli, store: Tessera, mod
     assert (store.events(), store.steps("draft-1"), store.queues()) == before
 
 
+@pytest.mark.parametrize(
+    ("option", "effect"), [("reuse_changed", "keeps its recorded result"), ("rerun_changed", "runs again")]
+)
+def test_an_option_that_allows_changes_is_explained(cli, store, module, option, effect) -> None:
+    park(store, "edited", "edited")
+
+    @module.app.task(**{option: True})
+    async def edited(context: TaskContext, text: str) -> None:
+        await draft(context, f"Please: {text}")
+
+    result = cli("replay", "deployed:app")
+    assert result.stdout == "0 of 2 unfinished tasks would break.\n"
+    assert f"edited (2 unfinished) has {option}=True: any changed step {effect}." in result.stderr
+
+
 def test_each_kind_of_problem(any_cli: Cli, store: Tessera, module: Any) -> None:
     park(store, "gone", "typed", "edited", "raises", "writes")
     store.enqueue(queue="q", kind="typed", brief={}, task_id="fresh")

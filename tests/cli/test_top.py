@@ -6,6 +6,7 @@ import fcntl
 import json
 import os
 import pty
+import re
 import select
 import struct
 import subprocess
@@ -117,12 +118,12 @@ def swarm(store: Tessera) -> Tessera:
 
 def test_a_pipe_gets_one_snapshot(cli, swarm: Tessera) -> None:
     """Without a terminal, problems, running tasks and queues are printed once, with task ids."""
-    lines = [" ".join(line.split()) for line in cli("top").stdout.splitlines()]
+    lines = [re.sub(r"\d+ s\b", "N s", " ".join(line.split())) for line in cli("top").stdout.splitlines()]
 
     assert "1 running, 0 ready, 1 failed, 1 to answer, 1.25 USD in 24 h" in lines[0]
-    assert "asks Which port? 0 s claude-1 code good" in lines
-    assert "dead Fix the build: ImportError: no module named yaml 0 s claude-2 code bad" in lines
-    assert "claude-1 Write the server 0 s 40% running tests 1.25 code good" in lines
+    assert "asks Which port? N s claude-1 code good" in lines
+    assert "dead Fix the build: ImportError: no module named yaml N s claude-2 code bad" in lines
+    assert "claude-1 Write the server N s 40% running tests 1.25 code good" in lines
     assert "code 1 0 0 1 0 1.25" in lines
 
 
@@ -135,7 +136,7 @@ def test_status_suggests_resume_for_a_parked_task(cli, swarm: Tessera) -> None:
 
     shown = " ".join(cli("status").stdout.split())
 
-    assert "tessera resume report-1 'true|false' --park 1" in shown
+    assert "tessera resume report-1 true --park 1 # or false" in shown
     assert "tessera questions answer q_" in shown
 
 

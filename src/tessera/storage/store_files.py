@@ -39,7 +39,8 @@ def existing(path: str) -> str:
     if not os.path.exists(path):
         raise NotFound(
             f"there is no store at {path}: change to the directory that has the store, or name it with "
-            "--store or TESSERA_STORE. Defining a queue creates a store: `tessera queues define NAME`"
+            "--store or TESSERA_STORE. To create one, run `tessera queues define NAME`, or start a Python "
+            "app's worker with `tessera work MODULE:APP`"
         )
     return path
 

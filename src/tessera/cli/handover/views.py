@@ -54,10 +54,11 @@ def answer_command(question: models.Question) -> str:
     if task_id := acceptance.task_of(question.answer_schema):
         return acceptance.command_for(task_id)
     schema = None if question.answer_schema is None else json_text(question.answer_schema)
-    answer = shlex.quote(template(schema))
+    shape = template(schema)
+    answer, remark = ("true", "  # or false") if shape == "true|false" else (shlex.quote(shape), "")
     if question.park is not None and not question.timed_out:
-        return f"tessera resume {shlex.quote(question.task_id)} {answer} --park {question.park}"
-    return f"tessera questions answer {question.question_id} {answer}"
+        return f"tessera resume {shlex.quote(question.task_id)} {answer} --park {question.park}{remark}"
+    return f"tessera questions answer {question.question_id} {answer}{remark}"
 
 
 def _by(who: str | None, at: str | None) -> str | None:

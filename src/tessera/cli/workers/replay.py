@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, redirect_stdout
 from dataclasses import replace
@@ -21,6 +22,10 @@ if TYPE_CHECKING:
 
 TASKS_PER_PROGRESS_LINE: Final = 500
 TASKS_SHOWN_PER_REASON_MAX: Final = 10
+_ON_CHANGE: Final = {
+    "reuse": "reuse_changed=True: any changed step keeps its recorded result",
+    "rerun": "rerun_changed=True: any changed step runs again",
+}
 
 
 @click.command()
@@ -111,6 +116,9 @@ def _check(app: App, queues: tuple[str, ...], timeout: float) -> tuple[int, list
     tasks = unfinished(
         app.store, queues or [each.name for each in app.store.queues() if each.name in app.queues]
     )
+    for kind, count in Counter(task.kind for task in tasks).items():
+        if kind in app._declarations and (effect := _ON_CHANGE.get(app._declarations[kind].on_change)):
+            options.hint(f"{kind} ({count:,} unfinished) has {effect}.")
     problems = []
     with closing(DryRun(app, timeout)) as run:
         for number, task in enumerate(tasks, 1):
