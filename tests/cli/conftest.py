@@ -146,7 +146,7 @@ def store(url: str, empty_store: Path) -> Iterator[Tessera]:
     """The command line's store, with a queue `q` that retries without backoff."""
     shutil.copy(empty_store, url)
     with tessera.open(url) as store:
-        store.define_queue("q", heartbeat_seconds=1, backoff_base_seconds=0)
+        store.define_queue("q", heartbeat_seconds=1, miss_limit=10, backoff_base_seconds=0)
         yield store
         assert store.counts(recount=True).agree
 

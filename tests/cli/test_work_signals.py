@@ -124,9 +124,9 @@ def test_a_lost_lease_ends_the_command(cli, store, enqueue, pipe) -> None:
 
 def test_heartbeats_keep_the_lease_of_a_long_command(cli, store, enqueue, tmp_path) -> None:
     """Heartbeats keep the lease of a command that runs past the initial expiry."""
-    store.define_queue("q", miss_limit=1)
+    store.define_queue("q", miss_limit=4)
     task_id = enqueue()
-    heartbeats = 3  # half a second apart, so they outlast the one-second lease
+    heartbeats = 9  # half a second apart, so they outlast the four-second lease
     go = tmp_path / "go"
     os.mkfifo(go)
     with cli.process(*WORK, "--once", "--", "cat", str(go)) as worker:

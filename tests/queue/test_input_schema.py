@@ -15,7 +15,7 @@ from tessera.core.limits import INPUT_SCHEMA_BYTES_MAX
 from tessera.queue.input_schema import validate_input, validate_schema
 
 MIB = 1 << 20
-SOON = 5.0  # seconds; bounded cases take about 1% of this, unbounded ones take hours
+SOON = 5.0  # CPU seconds; bounded cases take about 1% of this, unbounded ones take hours
 
 
 def text_of(schema: Any) -> str:
@@ -107,10 +107,10 @@ def test_exponential_keywords_are_rejected(keyword: str, levels: int) -> None:
     schema: Any = {}
     for _ in range(levels):
         schema = {keyword: {"minimum": -1}, "anyOf": [schema]}
-    began = time.perf_counter()
+    began = time.process_time()
     with pytest.raises(InvalidRequest, match="unevaluated"):
         validate_schema(text_of(schema))
-    assert time.perf_counter() - began < SOON
+    assert time.process_time() - began < SOON
 
 
 @pytest.mark.parametrize(
@@ -147,27 +147,27 @@ def test_catastrophic_patterns(pattern: str) -> None:
     schema = text_of({"pattern": pattern})
     document = json.dumps("a" * (MIB - 3) + "!")
     validate_schema(schema)
-    began = time.perf_counter()
+    began = time.process_time()
     with pytest.raises(InvalidRequest, match="does not match"):
         validate_input(document, schema)
-    assert time.perf_counter() - began < SOON
+    assert time.process_time() - began < SOON
 
 
 def test_many_large_patterns() -> None:
     """A schema full of expensive patterns is compiled or rejected quickly."""
     schema = text_of({"allOf": [{"pattern": f"\\w{{{200 + n}}}"} for n in range(300)]})
-    began = time.perf_counter()
+    began = time.process_time()
     validate_schema(schema)
-    assert time.perf_counter() - began < SOON
+    assert time.process_time() - began < SOON
 
 
 @pytest.mark.parametrize("item", ["%d", '{"a":%d}', "[%d]", '"%d"'])
 def test_unique_items(item: str) -> None:
     """Checking 60,000 items for uniqueness does not take quadratic time."""
     document = "[" + ",".join(item % number for number in range(60_000)) + "]"
-    began = time.perf_counter()
+    began = time.process_time()
     validate_input(document, text_of({"uniqueItems": True}))
-    assert time.perf_counter() - began < SOON
+    assert time.process_time() - began < SOON
 
 
 INVALID = [

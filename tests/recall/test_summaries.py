@@ -160,9 +160,9 @@ def test_arbitrary_bytes_never_raise(data: bytes) -> None:
 )
 def test_unclosed_markup_is_not_slow(piece: str) -> None:
     """Unclosed Markdown syntax does not slow down extraction."""
-    begun = time.perf_counter()
+    begun = time.process_time()
     of_bytes((piece * NOUN_TEXT_BYTES_MAX)[:NOUN_TEXT_BYTES_MAX].encode(), "text/markdown")
-    assert time.perf_counter() - begun < 2  # a quadratic algorithm would take minutes
+    assert time.process_time() - begun < 2  # a quadratic algorithm would take minutes
 
 
 def test_large_documents_are_truncated() -> None:

@@ -134,9 +134,13 @@ class RunningService:
         """Claim a task."""
         return self.post("/v1/tasks/claim", {"queue": queue, "worker": "w", **fields})
 
+    def is_waiting(self, count: int) -> bool:
+        """Return True if exactly `count` requests are long polling."""
+        return f"\ntessera_waiting {count}.0\n".encode() in self.get("/metrics").body
+
     def until_waiting(self, count: int) -> None:
         """Wait until exactly `count` requests are long polling."""
-        until(lambda: f"\ntessera_waiting {count}.0\n".encode() in self.get("/metrics").body)
+        until(lambda: self.is_waiting(count))
 
     def threads(self) -> int:
         """Return the process's thread count."""

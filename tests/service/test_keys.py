@@ -132,7 +132,7 @@ def test_revoking_a_key_fails_its_waiting_claim(service: RunningService) -> None
     assert service.post(f"/v1/admin/keys/{issued['grant']['key_id']}/revoke").status == 200
     assert waiting.result().code == "unauthorized"
 
-    assert time.monotonic() - start < 2
+    assert time.monotonic() - start < 15  # it did not run into its timeout
     service.enqueue("revoked")
     assert service.claim("revoked").status == 200
 

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.core.limits import STREAM_KEEPALIVE_SECONDS
 from tests.service.running import HOST, RunningService
 
 
@@ -72,7 +73,7 @@ def test_events_are_streamed_once_and_in_order(service: RunningService) -> None:
         event = follower.event()
         assert event is not None
         assert (event["type"], event["task_id"]) == ("enqueued", task_id), number
-        assert time.monotonic() - start < 1
+        assert time.monotonic() - start < STREAM_KEEPALIVE_SECONDS / 2
         seqs.append(event["seq"])
     follower.close()
 

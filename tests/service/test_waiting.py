@@ -6,7 +6,6 @@ import json
 import signal
 import sqlite3
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -17,19 +16,14 @@ from tessera.core.limits import CONCURRENT_CLAIMS
 from tests.service.running import BackgroundCall, RunningService, serving
 from tests.support.waiting import until
 
-
-def eventually(holds: Callable[[], Any], seconds: float = 10) -> None:
-    """Poll until a condition holds."""
-    end = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < end, "the condition never became true"
-        time.sleep(0.02)
+WAIT_SECONDS = 20  # a request that is not woken takes this long
 
 
-def waiting(service: RunningService, queue: str, seconds: float = 20, **extra: Any) -> BackgroundCall:
-    """Start a claim and let it begin waiting."""
-    background_call = BackgroundCall(service.claim, queue, wait_seconds=seconds, **extra)
-    time.sleep(0.2)
+def waiting(service: RunningService, queue: str, place: int = 1, **extra: Any) -> BackgroundCall:
+    """Start a claim, and return once it has ended or is waiting at `place` in line."""
+    service.until_waiting(place - 1)
+    background_call = BackgroundCall(service.claim, queue, wait_seconds=WAIT_SECONDS, **extra)
+    until(lambda: service.is_waiting(place) or not background_call.is_alive())
     return background_call
 
 
@@ -37,11 +31,12 @@ def test_an_empty_claim_has_retry_after(service: RunningService) -> None:
     """A 204 has `Retry-After` of 1 to 30 seconds until the next task is due, with or without waiting."""
     service.queue("empty")
     assert service.claim("empty").headers["retry-after"] == "30"
-    service.enqueue("empty", delay_seconds=7)
+    start = time.monotonic()
+    service.enqueue("empty", delay_seconds=20)
     reply = service.claim("empty", wait_seconds=0.2)
 
     assert (reply.status, reply.body) == (204, b"")
-    assert 6 <= int(reply.headers["retry-after"]) <= 7
+    assert 19 - (time.monotonic() - start) <= int(reply.headers["retry-after"]) <= 20
 
 
 @pytest.mark.parametrize("path", ["claim", "claim-batch"])
@@ -55,7 +50,7 @@ def test_a_waiting_claim_gets_a_new_task(service: RunningService, path: str) -> 
     task_id = service.enqueue(f"comes-{path}")
     reply = background_call.result()
 
-    assert time.monotonic() - start < 1
+    assert time.monotonic() - start < WAIT_SECONDS / 2
     lease = reply.json if path == "claim" else reply.json["leases"][0]
     assert (reply.status, lease["task_id"], lease["attempts"]) == (200, task_id, 1)
 
@@ -64,9 +59,8 @@ def test_a_waiting_claim_gets_a_new_task(service: RunningService, path: str) -> 
                                  "another process"])  # fmt: skip
 def test_any_newly_claimable_task_wakes_a_waiting_claim(service: RunningService, how: str) -> None:
     """A waiting claim gets a task made claimable by an operation, by time or by another process."""
-    name = service.queue(
-        f"wakes-{how.replace(' ', '-')}", backoff_base_seconds=1, heartbeat_seconds=1, miss_limit=1
-    )
+    lease = {"heartbeat_seconds": 1, "miss_limit": 1} if how == "lapse" else {}
+    name = service.queue(f"wakes-{how.replace(' ', '-')}", backoff_base_seconds=1, **lease)
     actions = {
         "released": lambda: service.post("/v1/tasks/release", held),
         "retry": lambda: service.post(
@@ -102,7 +96,7 @@ def test_waiters_are_served_in_order_and_by_filter(service: RunningService) -> N
     """Similar claims are served in order. A claim for another kind keeps waiting and blocks no others."""
     service.queue("order")
     other = waiting(service, "order", kinds=["other"])
-    first, second = (waiting(service, "order", kinds=["k"]) for _ in range(2))
+    first, second = (waiting(service, "order", place, kinds=["k"]) for place in (2, 3))
     first_task = service.enqueue("order")
     assert first.result(5).json["task_id"] == first_task
     assert second.is_alive()
@@ -135,11 +129,13 @@ def test_a_disconnected_client_claims_nothing(service: RunningService) -> None:
         sock = service.raw(head + body)
         time.sleep(0.01)
         sock.close()
+    closed_at = time.monotonic()
     stayed = waiting(service, "gone")
     task_id = service.enqueue("gone")
 
     assert stayed.result(5).json["task_id"] == task_id
     assert stayed.result().json["attempts"] == 1
+    assert time.monotonic() - closed_at < WAIT_SECONDS / 2
 
 
 def test_a_disconnect_right_after_a_claim_releases_the_lease(service: RunningService) -> None:
@@ -159,8 +155,8 @@ def test_a_disconnect_right_after_a_claim_releases_the_lease(service: RunningSer
     finally:
         service.process.send_signal(signal.SIGCONT)
 
-    eventually(lambda: any(task["attempts"] for task in service.get("/v1/tasks?queue=late").json["tasks"]))
-    eventually(lambda: service.get("/v1/counts").json["queues"]["late"]["leased"] == 0)
+    until(lambda: any(task["attempts"] for task in service.get("/v1/tasks?queue=late").json["tasks"]))
+    until(lambda: service.get("/v1/counts").json["queues"]["late"]["leased"] == 0)
     tasks = service.get("/v1/tasks?queue=late").json["tasks"]
     assert {task["failures"] for task in tasks} == {0}
 
@@ -184,13 +180,15 @@ def test_pending_claims_are_bounded(tmp_path: Path) -> None:
         own_service.queue("q")
         task_id = own_service.enqueue("q")
         own_service.claim("q")
-        background_calls = [waiting(own_service, "q", 3) for _ in range(3)]
+        background_calls = [waiting(own_service, "q", place) for place in (1, 2, 3)]
         refused = own_service.claim("q", wait_seconds=3)
         assert (refused.status, refused.code, refused.json["definite"]) == (429, "rate_limited", True)
         assert int(refused.headers["retry-after"]) >= 1
         assert own_service.post("/v1/tasks/heartbeat", {"task_id": task_id, "fencing_token": 1}).status == 200
         assert own_service.claim("q").status == 204
-        assert {background_call.result().status for background_call in background_calls} == {204}
+        for background_call in background_calls:
+            own_service.enqueue("q")
+            assert background_call.result().status == 200
 
 
 def test_a_queued_claim_has_a_deadline(tmp_path: Path) -> None:
@@ -228,7 +226,7 @@ def test_a_long_poll_waits_for_a_task_to_finish(service: RunningService) -> None
     task_id = service.enqueue("ends")
     assert service.get(f"/v1/tasks/{task_id}?wait=0.2").json["state"] == "ready"
     background_call = BackgroundCall(service.get, f"/v1/tasks/{task_id}?wait=20")
-    time.sleep(0.2)
+    service.until_waiting(1)
     service.claim("ends")
     assert background_call.is_alive()
     start = time.monotonic()
@@ -236,7 +234,7 @@ def test_a_long_poll_waits_for_a_task_to_finish(service: RunningService) -> None
     service.post("/v1/tasks/submit", done, headers={"idempotency-key": "ends"})
     assert background_call.result().json["state"] == "done"
     assert service.get(f"/v1/tasks/{task_id}?wait=20").json["state"] == "done"
-    assert time.monotonic() - start < 2
+    assert time.monotonic() - start < WAIT_SECONDS / 2
     assert service.get("/v1/tasks/none?wait=20").code == "not_found"
 
 
@@ -245,12 +243,13 @@ def test_a_long_poll_waits_for_feed_items(service: RunningService) -> None:
     empty = service.get("/v1/feeds/news?wait=0.2")
     assert (empty.status, empty.json["items"], empty.json["next"]) == (200, [], 0)
     background_call = BackgroundCall(service.get, "/v1/feeds/news?wait=20")
+    service.until_waiting(1)
     other = BackgroundCall(service.get, "/v1/feeds/other?wait=1")
-    time.sleep(0.2)
+    until(lambda: service.is_waiting(2) or not other.is_alive())
     start = time.monotonic()
     assert service.post("/v1/feeds/news", {"payload": {"a": 1}}).status == 201
     assert [item["payload"] for item in background_call.result().json["items"]] == [{"a": 1}]
     assert service.get("/v1/feeds/news?wait=20").json["next"] == 1
-    assert time.monotonic() - start < 2
+    assert time.monotonic() - start < WAIT_SECONDS / 2
     assert other.result().json["items"] == []
     assert service.get("/v1/feeds/news?after=1&wait=0.1").json["items"] == []

@@ -108,7 +108,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Tessera, 
 
 @pytest.fixture(params=["file", "service"])
 def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Backend]:
-    """A real-time store, local or over HTTP, whose queue `q` has no backoff and one-second leases."""
+    """A real-time store, local or over HTTP, whose queue `q` has no backoff and frequent heartbeats."""
     if request.param == "file":
         with tessera.open(str(tmp_path / "store.db")) as owner:
             _define(owner)
@@ -125,4 +125,4 @@ def backend(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Backend]
 
 
 def _define(owner: Tessera) -> None:
-    owner.define_queue("q", heartbeat_seconds=1, miss_limit=1, backoff_base_seconds=0)
+    owner.define_queue("q", heartbeat_seconds=1, miss_limit=10, backoff_base_seconds=0)

@@ -18,6 +18,7 @@ import pytest
 import tessera
 from tessera.client import Client
 from tessera.worker.slots import WorkerRun
+from tests.support.waiting import until
 
 PROGRAM = Path(__file__).with_name("program.py")
 TIMEOUT_SECONDS = 20
@@ -41,10 +42,7 @@ def program(backend, directory: Path) -> Iterator[subprocess.Popen[str]]:
 
 def wait_until_started(directory: Path, *task_ids: str) -> None:
     """Wait until handlers have started on these tasks."""
-    end = time.monotonic() + TIMEOUT_SECONDS
-    while not all((directory / task_id).exists() for task_id in task_ids):
-        assert time.monotonic() < end, "no handler has begun"
-        time.sleep(0.01)
+    until(lambda: all((directory / task_id).exists() for task_id in task_ids))
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])

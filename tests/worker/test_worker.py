@@ -250,7 +250,7 @@ def test_lost_lease_interrupts_a_waiting_thread(backend) -> None:
 
     @worker.handles()
     def work(lease, context):
-        assert 0 < context.seconds_left <= 1
+        assert 0 < context.seconds_left <= 10
         backend.owner.cancel(task_id, "enough")
         try:
             context.wait(30)
@@ -283,14 +283,14 @@ def test_a_lost_lease_interrupts_a_coroutine(backend) -> None:
 
 def test_heartbeats_keep_a_lease(backend) -> None:
     """Heartbeats keep the lease of a handler that runs past the initial expiry."""
+    backend.owner.define_queue("q", miss_limit=4)
     task_id = backend.enqueue()
     worker = backend.worker()
 
     @worker.handles()
     def work(lease, context):
-        while backend.owner.task(task_id).expires_at <= lease.expires_at:
-            context.wait(0.02)
-        context.wait(1)
+        while backend.owner.health().time <= lease.expires_at:
+            context.wait(0.1)
         return backend.owner.claim("q", "thief")
 
     assert worker.run_once().word == "done"

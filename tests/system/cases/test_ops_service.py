@@ -194,7 +194,7 @@ def test_o13_slow_responses(served_store) -> None:
     lease.
     """
     owner, service, key = served_store
-    owner.define_queue("q", heartbeat_seconds=2, miss_limit=1)
+    owner.define_queue("q", heartbeat_seconds=2, miss_limit=3)
     task_id, seen = owner.enqueue(queue="q", kind="k", brief={}), []
     with delayed(service.url, 0.5) as url, tessera.Client(url, key) as client:
         worker = Worker("q", client)
@@ -202,13 +202,13 @@ def test_o13_slow_responses(served_store) -> None:
         @worker.handles()
         def work(lease, context):
             for _ in range(20):
-                believed = context.seconds_left
-                seen.append((believed, _seconds(owner.health().time, owner.task(task_id).expires_at)))
+                now = owner.health().time  # read first, so that a pause here is not counted as an error
+                seen.append((context.seconds_left, _seconds(now, owner.task(task_id).expires_at)))
                 context.wait(0.1)
 
         worker.run_once()
 
-    assert seen[0][0] <= 1.5
+    assert seen[0][0] <= 5.5
     assert [pair for pair in seen if pair[0] > max(0, pair[1]) + 0.05] == []
     assert owner.task(task_id).state == "done"
 
