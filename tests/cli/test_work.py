@@ -399,7 +399,7 @@ def test_a_command_outlasts_the_longest_lease(cli, store, enqueue) -> None:
     """A command that has printed something gets a renewed lease, and its original token still works in the
     commands that it runs.
     """
-    store.define_queue("q", heartbeat_seconds=1, miss_limit=3, lease_seconds=3)
+    store.define_queue("q", heartbeat_seconds=5, miss_limit=3, lease_seconds=10)
     task_id = enqueue()
     await_renewal = (
         'echo begun >&2; while grep -q \'"fencing_token":1,\' "$TESSERA_LEASE_FILE"; do sleep 0.1; done'

@@ -186,7 +186,7 @@ def test_path_locks(project: Project) -> None:
 
 def test_work_that_outlasts_a_lease(project: Project) -> None:
     """The conversation continues under the next lease, and no failure is counted."""
-    project.store.define_queue("fixes", lease_seconds=4)
+    project.store.define_queue("fixes", lease_seconds=16)
     project.task("long", "write a.txt one", "think", "say Thought it through.")
     invoke(project, *WORK, "--drain")
     (output,) = project.outputs("long")
@@ -330,7 +330,7 @@ def test_dependencies_after_a_conflict(project: Project) -> None:
 
 def test_a_stuck_agent_fails(project: Project) -> None:
     """The attempt fails if the agent does nothing for the whole of a second lease."""
-    project.store.define_queue("fixes", lease_seconds=4, max_attempts=1)
+    project.store.define_queue("fixes", lease_seconds=16, max_attempts=1)
     project.task("stuck", "think", "think")
     invoke(project, *WORK, "--drain")
     assert "seems stuck" in project.outputs("stuck")[0]

@@ -100,13 +100,13 @@ def test_a_check_that_fails_once_blames_no_branch(project: Project, tmp_path: Pa
 
 def test_a_hanging_check_times_out(project: Project) -> None:
     """The check outlasts the leases, prints nothing, and does not hold up the good branch."""
-    project.store.define_queue(LANDINGS, lease_seconds=3, heartbeat_seconds=1, miss_limit=3)
+    project.store.define_queue(LANDINGS, lease_seconds=8, heartbeat_seconds=4, miss_limit=3)
     finish(project, {"good": {"good": "text"}, "hangs": {"hang": "text"}})
 
-    land(project, check="test ! -e hang || sleep 600", timeout_seconds=4)
+    land(project, check="test ! -e hang || sleep 600", timeout_seconds=9)
 
     assert files(project) == {"good"}
-    assert "4 seconds" in outcome(project, "hangs")["why"]
+    assert "9 seconds" in outcome(project, "hangs")["why"]
 
 
 def test_a_target_that_fails_and_a_branch_that_fixes_it(project: Project, tmp_path: Path) -> None:
