@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import os
-import pty
 import subprocess
 import sys
 
 import pytest
+
+from tests.support.terminal import run_on_terminal
 
 DATA = bytes(range(256)) * 5_000
 SHA256 = hashlib.sha256(DATA).hexdigest()
@@ -173,23 +174,13 @@ def test_object_list_is_paginated(cli, store) -> None:
     assert cli("objects", "list", "kits").stdout == "No objects found.\n"
 
 
-@pytest.mark.parametrize("on_terminal", [False, True])
-def test_progress_bar_appears_only_on_a_terminal(url, store, file, on_terminal) -> None:
+def test_progress_bar_appears_only_on_a_terminal(url, store, file) -> None:
     """A progress bar is shown on stderr only if that is a terminal."""
-    ours, theirs = pty.openpty()
-    command = [sys.executable, "-m", "tessera.cli.main", "blobs", "put", str(file)]
-    env = {**os.environ, "TESSERA_STORE": url, "COLUMNS": "80", "TERM": "xterm"}
-    with open(theirs, "wb") as stderr:
-        ran = subprocess.run(
-            command,
-            env=env,
-            stdout=subprocess.PIPE,
-            check=True,
-            timeout=60,
-            stderr=stderr if on_terminal else subprocess.PIPE,
-        )
-        progress = os.read(ours, 65_536).decode() if on_terminal else ran.stderr.decode()
-    os.close(ours)
+    command = [sys.executable, "-m", "tessera.cli.main", "blobs", "put", str(file), "--store", url]
 
-    assert ran.stdout.decode() == SHA256 + "\n"
-    assert ("100%" in progress, progress == "") == (on_terminal, not on_terminal)
+    shown = run_on_terminal(command, "stderr")
+    piped = subprocess.run(command, capture_output=True, check=True, text=True)
+
+    assert shown.stdout == piped.stdout == SHA256 + "\n"
+    assert "100%" in shown.stderr
+    assert piped.stderr == ""

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import json
-import os
-import pty
 import re
-import subprocess
 import sys
 from collections.abc import Iterator
 
 import pytest
 
 from tessera.core.limits import TASKS_PER_BATCH_MAX
+from tests.support.terminal import run_on_terminal
 
 LINES = 2 * TASKS_PER_BATCH_MAX + 500
 
@@ -85,19 +83,9 @@ def test_a_duplicate_id_is_reported_with_its_line(cli) -> None:
 def test_a_long_file_shows_a_progress_bar(url, store, tmp_path) -> None:
     """In a terminal, the progress bar goes to stderr and the ids to stdout."""
     (tmp_path / "tasks.jsonl").write_text("".join(lines()))
-    ours, theirs = pty.openpty()
-    with open(theirs, "wb") as stderr:
-        ran = subprocess.run(
-            [sys.executable, "-m", "tessera.cli.main", "enqueue-batch", "tasks.jsonl"],
-            stdout=subprocess.PIPE,
-            stderr=stderr,
-            check=True,
-            timeout=60,
-            cwd=tmp_path,
-            env={**os.environ, "TESSERA_STORE": url, "COLUMNS": "100", "TERM": "xterm"},
-        )
-        progress = os.read(ours, 65_536).decode()
-    os.close(ours)
+    command = [sys.executable, "-m", "tessera.cli.main", "enqueue-batch", "tasks.jsonl"]
+
+    ran = run_on_terminal(command, "stderr", cwd=tmp_path, env={"TESSERA_STORE": url})
 
     assert len(ran.stdout.split()) == LINES
-    assert "2,500 tasks" in progress
+    assert "2,500 tasks" in ran.stderr

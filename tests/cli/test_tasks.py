@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import os
-import pty
 import re
-import subprocess
 import sys
 import threading
-from contextlib import suppress
+
+from tests.support.terminal import run_on_terminal
 
 
 def test_enqueue_prints_the_bare_id(cli) -> None:
@@ -176,18 +174,9 @@ def test_details_are_framed_only_on_a_terminal(cli, url, enqueue) -> None:
     assert "x" * 20_000 in piped
     assert [line.split()[0] for line in piped.splitlines()[1:3]] == ["queue", "tried"]
 
-    ours, theirs = pty.openpty()
-    env = {**os.environ, "TERM": "xterm", "COLUMNS": "60"}
     command = [sys.executable, "-m", "tessera.cli.main", "tasks", "show", task_id, "--store", url]
-    with subprocess.Popen(command, stdout=theirs, env=env) as process:
-        os.close(theirs)
-        framed = b""
-        with suppress(OSError):  # raised when the other side of the terminal closes
-            while piece := os.read(ours, 65_536):
-                framed += piece
-        os.close(ours)
-    lines = re.sub(r"\x1b\[[0-9;]*m", "", framed.decode()).splitlines()
-    assert process.returncode == 0
+    framed = run_on_terminal(command, "stdout", env={"COLUMNS": "60"}).stdout
+    lines = re.sub(r"\x1b\[[0-9;]*m", "", framed).splitlines()
     assert max(map(len, lines)) <= 60
     assert lines[0].startswith("╭")
 

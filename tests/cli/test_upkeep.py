@@ -13,6 +13,7 @@ import pytest
 
 import tessera
 from tests.support.raw_sql import open_sqlite
+from tests.support.terminal import run_on_terminal
 
 
 def corrupt(url: str, sql: str) -> None:
@@ -56,27 +57,11 @@ def test_progress_bar_appears_only_on_a_terminal(url, store, enqueue) -> None:
     """A progress bar appears on standard error only if that is a terminal."""
     enqueue()
     command = [sys.executable, "-m", "tessera.cli.main", "verify", "--store", url]
-    ours, theirs = pty.openpty()
-    process = subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=theirs, env={**os.environ, "TERM": "xterm", "COLUMNS": "80"}
-    )
-    os.close(theirs)
-    shown = b""
-    while True:
-        try:
-            block = os.read(ours, 65_536)
-        except OSError:  # the other end is closed
-            break
-        if not block:
-            break
-        shown += block
-    os.close(ours)
-    out, _ = process.communicate()
+    shown = run_on_terminal(command, "stderr")
     piped = subprocess.run(command, capture_output=True, check=True)
 
-    assert process.returncode == 0
-    assert store.verify().checks[-1].name.encode() in shown  # the last check is always in the final frame
-    assert b"The store passed all checks." in out
+    assert store.verify().checks[-1].name in shown.stderr  # the last check is always in the final frame
+    assert "The store passed all checks." in shown.stdout
     assert piped.stderr == b""
 
 

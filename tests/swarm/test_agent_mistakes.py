@@ -329,9 +329,9 @@ def test_a_silent_check_that_times_out_is_reported_as_a_timeout(project: Project
     swarm.task("a", "touch slow")
     swarm.work()
 
-    messages = swarm.land(check="test ! -e slow || sleep 60", timeout_seconds=1)
+    messages = swarm.land(check="test ! -e slow || sleep 60", timeout_seconds=5)
 
-    assert "within 1 seconds on the merged state, and prints nothing." in messages
+    assert "within 5 seconds on the merged state, and prints nothing." in messages
     assert "no error was given" not in messages
 
 
