@@ -15,8 +15,8 @@ from mcp.shared.exceptions import MCPError
 import tessera
 from tessera.core.limits import OUTPUT_BYTES_MAX
 from tests.service.running import HOST, BackgroundCall, RunningService, serving
-from tests.service.test_waiting import eventually
 from tests.service.tools import ACCEPT, MODES, call, good, hold, of, post, refused, talk
+from tests.support.waiting import until
 
 ANSWER = b'{"jsonrpc": "2.0", "id": 1, "result": {}}'
 NO_LEASE = {"task_id": "t_none", "fencing_token": 1}
@@ -277,7 +277,7 @@ def test_h01_half_a_message_has_no_effect(service: RunningService) -> None:
     for _ in range(50):
         service.raw(head.encode() + b'{"jsonrpc"').close()
     assert post(service, "tools/list").status == 200
-    eventually(lambda: len(os.listdir(files)) < before + 10)
+    until(lambda: len(os.listdir(files)) < before + 10)
 
 
 def test_header_and_body_revisions_must_match(service: RunningService) -> None:
