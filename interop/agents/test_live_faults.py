@@ -66,7 +66,7 @@ def test_kills(swarm: Swarm) -> None:
         if name == "up":
             up.wait()
             up = home.start("tessera", "up")
-        swarm.until((home.project / f"{name}.after").exists, "the branch to land")
+        swarm.until(partial(swarm.has_landed, f"{name}.after"), "the branch to land")
 
         branch = f"tessera/terminal/{cut_off[name]}" if name == "terminal" else "HEAD"
         assert home.run("git", "show", f"{branch}:{name}.before").strip() == "fine"

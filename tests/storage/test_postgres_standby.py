@@ -51,13 +51,14 @@ def frozen(server: Cluster) -> Iterator[None]:
     """Suspend all of a server's processes."""
     assert server.process is not None
     postmaster = psutil.Process(server.process.pid)
-    family = [postmaster, *postmaster.children()]
-    for item in family:
+    postmaster.suspend()  # first, so that it neither starts nor reaps a child
+    children = postmaster.children()
+    for item in children:
         item.suspend()
     try:
         yield
     finally:
-        for item in family:
+        for item in (*children, postmaster):
             item.resume()
 
 

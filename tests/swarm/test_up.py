@@ -133,9 +133,16 @@ def test_down_finish(project: Project) -> None:
     project.task("second")
     with project.start("up") as swarm:
         until(lambda: project.store.task("first").state == "leased")
-        command_lines = [" ".join(child.cmdline()) for child in psutil.Process(swarm.pid).children()]
-        assert [line.split()[-1] for line in command_lines if "worker_process" in line] == ["work", "land"]
-        assert not any("Wrote it." in line for line in command_lines)
+
+        def command_lines() -> list[str]:
+            found = (process.info for process in psutil.process_iter(["ppid", "cmdline"]))
+            return [" ".join(each["cmdline"] or ()) for each in found if each["ppid"] == swarm.pid]
+
+        def roles() -> list[str]:
+            return sorted(line.split()[-1] for line in command_lines() if "worker_process" in line)
+
+        until(lambda: roles() == ["land", "work"])
+        assert not any("Wrote it." in line for line in command_lines())
         with project.start("down", "--finish") as down:
             assert any("no new tasks will start" in line for line in swarm.stderr)
             Path(project.env["SCRIPTED_SESSIONS"], "go").touch()

@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -188,14 +189,22 @@ trust_level = "trusted"
         self._servers.append(server)
         return server
 
-    def processes(self) -> list[psutil.Process]:
-        """Return every process whose HOME is this directory, or is inside it as that of a sandbox is."""
-        homes = ((process, _environment_of(process).get("HOME", "")) for process in psutil.process_iter())
-        return [process for process, home in homes if Path(home).is_relative_to(self.path)]
+    def processes(self, name: str = "", variable: str = "HOME") -> list[psutil.Process]:
+        """Return every process whose HOME is this directory, or is inside it as that of a sandbox is.
 
-    def environments(self) -> list[dict[str, str]]:
+        Filter here, by the start of the `name` or by a `variable` that is set: processes come and go.
+        """
+        found = []
+        for process in psutil.process_iter():
+            env = _environment_of(process)
+            if variable in env and Path(env.get("HOME", "")).is_relative_to(self.path):
+                with suppress(psutil.Error):
+                    found += [process] if process.name().startswith(name) else []
+        return found
+
+    def environments(self, name: str = "") -> list[dict[str, str]]:
         """Return the environment of every process whose HOME is this directory."""
-        return [_environment_of(process) for process in self.processes()]
+        return [_environment_of(process) for process in self.processes(name)]
 
     def worktrees(self) -> list[Path]:
         """Return the worktrees of agents, without the one in which branches are checked."""
@@ -208,7 +217,7 @@ trust_level = "trusted"
         def ended() -> bool:
             remaining = self.processes()
             for process in remaining:
-                _kill(process)
+                kill(process)
             psutil.wait_procs(remaining, timeout=5)
             return not remaining
 
@@ -228,7 +237,7 @@ def _environment_of(process: psutil.Process) -> dict[str, str]:
         return {}
 
 
-def _kill(process: psutil.Process) -> None:
+def kill(process: psutil.Process) -> None:
     try:
         process.kill()
     except psutil.Error:

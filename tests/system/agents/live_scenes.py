@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, ClassVar
 
-import psutil
 import pytest
 
 import tessera
@@ -75,6 +74,10 @@ class Swarm:
                 shown.append(self.home.run("tmux", "-S", entry.socket, "capture-pane", "-p"))
             raise AssertionError("\n".join([str(error), *shown])) from None
 
+    def has_landed(self, name: str) -> bool:
+        """Return whether HEAD has a file. Git moves HEAD only after it has written every file of a merge."""
+        return bool(self.home.run("git", "ls-tree", "--name-only", "HEAD", name).strip())
+
     def question(self) -> Any:
         """Wait for the single open question and return it."""
         (question,) = self.until(lambda: self.store.questions(open=True).questions, "a question")
@@ -108,9 +111,7 @@ class LiveScenes:
                 yield Swarm(home, store, cls.program)
             home.run("tessera", "down")
             assert running.wait(60) == 0
-            assert [
-                process.cmdline() for process in home.processes() if "TESSERA_WORKTREE" in process.environ()
-            ] == []
+            assert home.processes(variable="TESSERA_WORKTREE") == []
             assert home.worktrees() == []
             assert home.run("git", "branch", "--list", "tessera/saved.*") == ""
             assert "tessera.cli" not in settings.read_text()
@@ -138,7 +139,7 @@ class LiveScenes:
         )
         swarm.home.model.script = say("It is blue.\n\n**DONE**")
         swarm.store.answer(question.question_id, "blue")
-        swarm.until((swarm.home.project / "one.txt").exists, "the branch to land")
+        swarm.until(lambda: swarm.has_landed("one.txt"), "the branch to land")
 
         output = swarm.store.results("one")[0].output
         assert (output["answer"], output["files"]) == ("It is blue.", ["one.txt"])
@@ -175,7 +176,7 @@ class LiveScenes:
         swarm.home.run("tessera", "tell", "steered", "Indent with tabs.")
         swarm.until(lambda: "Indent with tabs." in str(swarm.store.transcript("steered")), "the delivery")
         sent.set()
-        swarm.until((swarm.home.project / "steered.txt").exists, "the branch to land")
+        swarm.until(lambda: swarm.has_landed("steered.txt"), "the branch to land")
         assert "Indent with tabs." in str(model.turns[-1].document)
 
     def test_a_user_works_in_the_session(self, swarm: Swarm) -> None:
@@ -203,7 +204,7 @@ class LiveScenes:
         screen.press("PageUp", "o")
         screen.until(f"(?s){QUESTIONS[swarm.program]}.*F12")
         screen.press("Enter")
-        screen.wait((swarm.home.project / "asked").exists, "the branch to land")
+        screen.wait(lambda: swarm.has_landed("asked"), "the branch to land")
         assert swarm.store.questions(open=True).questions == []
         screen.press("F12")
         screen.until("a live session without a task")
@@ -219,9 +220,7 @@ class LiveScenes:
 
         swarm.task("three", script)
         swarm.until((swarm.worktree / "half.txt").exists, "the session to be at work")
-        found = psutil.process_iter(["name"])  # this skips processes that exit meanwhile
-        named = {process for process in found if (process.info["name"] or "").startswith(swarm.program)}
-        running = named.intersection(swarm.home.processes())
+        running = swarm.home.processes(swarm.program)
         assert running
         swarm.store.cancel("three", "Not wanted.")
         swarm.until(lambda: not any(process.is_running() for process in running), "the program to end")

@@ -12,7 +12,7 @@ import pytest
 import tessera
 from tessera.swarm.runners.live import listing
 from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS
-from tests.system.agents.homes import Home
+from tests.system.agents.homes import Home, kill
 from tests.system.agents.live_scenes import Swarm, set_sandbox
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps, report, say
@@ -57,9 +57,6 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
     with sandboxed(program, sandbox, "--live") as swarm:
         home, store = swarm.home, swarm.store
 
-        def sleepers() -> list[psutil.Process]:
-            return [process for process in home.processes() if process.name() == "sleep"]
-
         def first() -> Steps:
             (session,) = listing.entries(home.project)
             tmux = f"tmux -S {session.socket} list-sessions > /dev/null 2>&1 || echo no tmux"
@@ -68,7 +65,7 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
             yield shell(
                 program, "setsid sh -c 'echo $$ > sleeper; exec sleep 600' > /dev/null 2>&1 & sleep 0.2"
             )
-            left.extend(sleepers())
+            left.extend(home.processes("sleep"))
             yield Say("DONE")
 
         def reminded() -> Steps:
@@ -85,7 +82,7 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         home.model.script = reminded
         swarm.task("one", first)
         up = psutil.Process(home.start("tessera", "up").pid)
-        swarm.until((home.project / "committed").exists, "the branch to land")
+        swarm.until(lambda: swarm.has_landed("committed"), "the branch to land")
 
         assert (home.project / "one.txt").read_text() == "no tmux\nno secret\n"
         assert store.questions("one").questions == []
@@ -99,7 +96,7 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         ]
         assert any(kind == "output" and "Add one" in text for kind, text in recorded)
         assert ("message", "DONE") in recorded
-        assert sleepers() == []
+        assert home.processes("sleep") == []
         (job,) = store.jobs("one").jobs
         assert job.usage["output_tokens"] > 0
         assert bool(job.cost_usd) == (program == "claude")
@@ -116,10 +113,10 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
             screen.enter("Take blue")
             screen.until("As you wish")
 
-        confined = [process for process in home.processes() if "TESSERA_WORKTREE" in process.environ()]
-        assert any(process.name().startswith(program) for process in confined)
+        confined = home.processes(variable="TESSERA_WORKTREE")
+        assert home.processes(program, variable="TESSERA_WORKTREE")
         for process in (up, *up.children()):
-            process.kill()
+            kill(process)
         swarm.until(lambda: set(confined).isdisjoint(home.processes()), "the session to end with its worker")
 
 
@@ -140,8 +137,8 @@ def test_a_finished_conversation_opens_in_the_sandbox(program: str, sandbox: str
 
         screen.enter("tessera open one")
         screen.until("The answer is seven")
-        opened = [process.environ() for process in home.processes() if process.name().startswith(program)]
-        assert opened
+        opened = home.environments(program)
+        assert any(opened)
         assert not any("DUMMY_SECRET" in env for env in opened)
         screen.leave()
         screen.enter("echo code $?")
