@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+from functools import partial
 
 import pytest
 from hypothesis import example, given
@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from tessera.core.errors import RangeNotSatisfiable
 from tessera.files.byte_ranges import header_for, parse_range
+from tests.support.work import cpu_seconds
 
 REJECTED = "rejected"
 
@@ -81,9 +82,7 @@ def test_long_headers_cost_little() -> None:
     ]
     for text in hostile:
         for header in (f"bytes={text}", f"bytes={text}-", f"bytes=-{text}", f"bytes=1-{text}", text):
-            start = time.process_time()
-            outcome(header, 10)
-            assert time.process_time() - start < 0.05
+            assert cpu_seconds(partial(outcome, header, 10)) < 0.05
 
 
 NUMBERS = st.integers(0, 40) | st.integers(0, 10**25)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import pytest
@@ -12,6 +11,7 @@ from hypothesis import strategies as st
 from tessera.core.limits import NOUN_TEXT_BYTES_MAX, TITLE_BYTES_MAX
 from tessera.recall import plain_text
 from tessera.recall.plain_text import ExtractedText
+from tests.support.work import cpu_seconds
 
 MARKDOWN = b"""\
 ---
@@ -160,9 +160,10 @@ def test_arbitrary_bytes_never_raise(data: bytes) -> None:
 )
 def test_unclosed_markup_is_not_slow(piece: str) -> None:
     """Unclosed Markdown syntax does not slow down extraction."""
-    begun = time.process_time()
-    of_bytes((piece * NOUN_TEXT_BYTES_MAX)[:NOUN_TEXT_BYTES_MAX].encode(), "text/markdown")
-    assert time.process_time() - begun < 2  # a quadratic algorithm would take minutes
+    text = (piece * NOUN_TEXT_BYTES_MAX)[:NOUN_TEXT_BYTES_MAX].encode()
+    assert (
+        cpu_seconds(lambda: of_bytes(text, "text/markdown")) < 2
+    )  # a quadratic algorithm would take minutes
 
 
 def test_large_documents_are_truncated() -> None:

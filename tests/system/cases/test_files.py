@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 import io
 import json
-import time
 from contextlib import closing
+from functools import partial
 from typing import Any
 
 import pytest
@@ -14,6 +14,7 @@ import pytest
 from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import dump, refused
+from tests.support.work import cpu_seconds
 from tests.system.cases.crashable_store import CrashableStore
 from tests.system.crash.files import assert_files_consistent
 
@@ -48,7 +49,6 @@ def read_range(harness: StoreHarness, header: str | None) -> tuple[bytes, bool, 
 
 def test_b03_expensive_range_headers(harness: StoreHarness) -> None:
     """B03: a header with thousands of ranges or digits is handled or rejected within 50 ms."""
-    read_range(harness, None)
     pairs = ",".join(f"{n}-{n + 5}" for n in range(10_000))
     for header, expected in (
         (f"bytes={pairs}", (TEN, False, 0)),
@@ -59,9 +59,8 @@ def test_b03_expensive_range_headers(harness: StoreHarness) -> None:
         ("bytes=0-1,0-1,0-1", (TEN, False, 0)),
         ("bytes=" + "0-," * 21_000, (TEN, False, 0)),
     ):
-        start = time.process_time()  # CPU time, which excludes waiting for the disk
         assert read_range(harness, header) == expected
-        assert time.process_time() - start < 4 * 0.05  # a put and three gets
+        assert cpu_seconds(partial(read_range, harness, header)) < 4 * 0.05  # a put and three gets
 
 
 def test_b05_suffix_ranges(harness: StoreHarness) -> None:

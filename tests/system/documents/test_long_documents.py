@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import json
-import time
+from functools import partial
 
 import pytest
 
@@ -11,44 +10,54 @@ from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
 from tessera.service.request_parsing import Headers, params_from_body
 from tessera.surface import SURFACE
+from tests.support.work import peak_bytes, python_steps
+
+MIB = 1 << 20
+STEPS_MAX = 10_000  # each document has more than 200,000 values
+
+
+def long_list(filling: bytes, last: bytes, size: int) -> bytes:
+    return b'{"kind": [%s%s]}' % (filling * (size // len(filling)), last)
+
+
+def rejection(document: bytes) -> str:
+    with pytest.raises(InvalidRequest) as raised:
+        canonical(document, "brief", MIB)
+    return raised.value.detail
 
 
 @pytest.mark.parametrize(
-    ("filling", "last", "reason"),
+    ("last", "reason"),
     [
-        (b"12,", b"1e400", "number is too large for a double"),
-        (b"12,", b"9" * 5_000, "integer exceeds 2^53 - 1: send it as a string"),
-        (b"[],", b"1", "more than the maximum size of 1048576 bytes when encoded as JSON"),
-        (b'{"a":""},', b"1", "more than the maximum size of 1048576 bytes when encoded as JSON"),
+        (b"1e400", "number is too large for a double"),
+        (b"9" * 5_000, "integer exceeds 2^53 - 1: send it as a string"),
     ],
+    ids=["double", "integer"],
 )
-def test_a_large_document_is_rejected_faster_than_it_is_parsed(
-    filling: bytes, last: bytes, reason: str
-) -> None:
-    """A large invalid document is rejected faster than `json.loads` parses it.
+def test_a_large_invalid_document_is_not_searched(last: bytes, reason: str) -> None:
+    """The error omits the JSON path, because no other request is served during validation."""
+    reject = partial(rejection, long_list(b"12,", last, 2 * MIB))
 
-    The error omits the JSON path, because no other request is served during validation.
-    """
-    document = b'{"a": [%s%s]}' % (filling * ((2 << 20) // len(filling)), last)
-    start = time.process_time()
-    with pytest.raises(InvalidRequest) as raised:
-        canonical(document, "brief", 1 << 20)
-    between = time.process_time()
-    json.loads(document, parse_int=str)
-    assert raised.value.detail == f"brief: {reason}"
-    assert between - start < time.process_time() - between
+    assert reject() == f"brief: {reason}"
+    assert python_steps(reject) < STEPS_MAX
+
+
+@pytest.mark.parametrize("filling", [b"[],", b'{"a":""},'])
+def test_an_oversized_document_is_not_decoded(filling: bytes) -> None:
+    """Its values would take 20 times the memory of its text."""
+    reject = partial(rejection, long_list(filling, b"1", 2 * MIB))
+
+    assert reject() == "brief: more than the maximum size of 1048576 bytes when encoded as JSON"
+    assert python_steps(reject) < STEPS_MAX
+    assert peak_bytes(reject) < 10 * MIB
 
 
 @pytest.mark.parametrize("filling", [b"{},", b"[],"])
-def test_the_duplicate_key_scan_is_faster_than_parsing(filling: bytes) -> None:
-    """Scanning a large body for duplicate keys takes a fraction of the time that `json.loads` needs.
+def test_the_duplicate_key_scan_does_not_decode_documents(filling: bytes) -> None:
+    """No other request is served during the scan."""
+    body = b'{"queue": "q", "kind": "k", "brief": %s}' % long_list(filling, b"{}", MIB)
+    scan = partial(params_from_body, SURFACE["enqueue"], {}, {}, Headers(()), body)
+    scan()  # builds the operation's decoder
 
-    No other request is served during the scan.
-    """
-    brief = b'{"kind": [%s{}]}' % (filling * ((1 << 20) // len(filling)))
-    body = b'{"queue": "q", "kind": "k", "brief": %s}' % brief
-    start = time.process_time()
-    params_from_body(SURFACE["enqueue"], {}, {}, Headers(()), body)
-    between = time.process_time()
-    json.loads(body, object_pairs_hook=list)
-    assert between - start < (time.process_time() - between) / 3
+    assert python_steps(scan) < STEPS_MAX
+    assert peak_bytes(scan) < 10 * MIB
