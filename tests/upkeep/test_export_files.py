@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import tracemalloc
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -19,6 +18,7 @@ from tessera.testing import World, serving, temporary_store
 from tessera.upkeep import import_lines
 from tessera.upkeep.entries import BUILT_IN_BUCKETS
 from tests.support import raw_sql
+from tests.support.work import peak_bytes
 
 
 @pytest.fixture
@@ -146,11 +146,10 @@ def test_large_files_stream_through_a_service(store: Tessera, tmp_path: Path) ->
     with tessera.open(str(path)) as owner:
         key = owner.issue_key(scopes=["admin", "store"]).key
     with serving(path) as service, tessera.Client(service.url, key) as client:
-        tracemalloc.start()
-        try:
+
+        def copy() -> None:
             assert client.import_lines(store.export()).passed_over == {}
-            _, peak = tracemalloc.get_traced_memory()
-        finally:
-            tracemalloc.stop()
+
+        peak = peak_bytes(copy)
         assert client.object_history("kits", "big") == store.object_history("kits", "big")
     assert peak < 10 * size
