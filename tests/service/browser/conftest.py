@@ -20,7 +20,7 @@ from tests.service.running import HOST, RunningService, serving
 AXE = Path(__file__).parents[3] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
 # The headless shell renders like Chromium, but does not build a browser window for each context.
 BROWSERS = ("chromium-headless-shell", "chromium", "google-chrome")
-WAIT_MS = 15_000
+WAIT_MS = 60_000
 Scheme = Literal["light", "dark"]
 VARIANTS: tuple[tuple[int, Scheme], ...] = ((1_440, "light"), (390, "dark"), (1_440, "dark"), (390, "light"))
 expect.set_options(timeout=WAIT_MS)

@@ -396,16 +396,16 @@ def test_the_api_reference_works_without_javascript(open_page: OpenPage) -> None
         "link", name="POST /v1/tasks/claim"
     ).first.focus()
     page.keyboard.press("Enter")
-    expect(page).to_have_url(re.compile("#claim$"))
+    page.wait_for_url("**/docs#claim")
     claim = page.get_by_role("article", name="POST /v1/tasks/claim", exact=True)
     expect(claim.get_by_text("Idempotency-Key")).to_be_hidden()
-    claim.get_by_text("Request, responses and errors").click()
+    claim.get_by_text("Request, responses and errors").press("Enter")
     expect(claim.get_by_role("region", name="Request of claim")).to_contain_text("Idempotency-Key")
-    claim.get_by_role("region", name="Responses of claim").get_by_role(
-        "link", name="Lease", exact=True
-    ).click()
+    responses = claim.get_by_role("region", name="Responses of claim")
+    responses.get_by_role("link", name="Lease", exact=True).press("Enter")
 
-    expect(page).to_have_url(re.compile("/docs/models#Lease$"))
+    # Wait for the load. Each miss of `expect` takes a snapshot of this long page, which takes seconds.
+    page.wait_for_url("**/docs/models#Lease")
     expect(page.get_by_role("article", name="Lease", exact=True)).to_contain_text("hard_expires_at")
 
 
