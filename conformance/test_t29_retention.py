@@ -1,4 +1,7 @@
-"""T29: data is removed after its retention period, and removed tasks keep verifiable receipts."""
+"""T29: data is removed after its retention period, and removed tasks keep verifiable receipts.
+
+A service also removes expired data in the background, so `remove_expired` may find part of it already gone.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,7 @@ def test_removed_task_keeps_its_guarantees(bench: Bench) -> None:
 
     assert client.expired("tasks", queue, 0).number == 5
     assert client.set_retention("tasks", queue, 0).days == 0
-    assert client.remove_expired() >= 4
+    client.remove_expired()
     assert {task.task_id for task in bench.tasks(queue)} == {needed}
     assert client.costs(queue) == costs
     again = client.submit(done, 9, None, receipt.idempotency_key)
@@ -100,10 +103,10 @@ def test_each_data_type_has_its_own_retention(bench: Bench) -> None:
     assert client.remove_expired() == 0
 
     terms: list[tuple[str, str]] = [("outputs", queue), ("items", name), ("records", name), ("objects", name)]
+    assert [client.expired(what, target, 0).number for what, target in terms] == [1, 2, 2, 3]
     for what, target in terms:
-        assert client.expired(what, target, 0).number > 0
         client.set_retention(what, target, 0)
-    assert client.remove_expired() == 1 + 2 + 2 + 3
+    assert client.remove_expired() <= 1 + 2 + 2 + 3
     (result,) = client.results(task_id)
     assert (result.output, result.sha256, result.error) == (
         None,
@@ -116,8 +119,9 @@ def test_each_data_type_has_its_own_retention(bench: Bench) -> None:
     assert client.get_blob(blob) == b"third"
     with bench.refused("not_found"):
         client.get_blob(first.sha256)
+    assert client.expired("events", queue, 0).number > 0
     client.set_retention("events", queue, 0)
-    assert client.remove_expired() > 0
+    client.remove_expired()
     assert [event.type for event in bench.log() if event.queue == queue and event.task_id] == []
     periods: Any = {(entry.what, entry.name): entry.days for entry in client.retention().terms}
     assert periods["records", name] == 0
