@@ -86,6 +86,7 @@ def sign_in(page: Page, key: str) -> None:
     page.keyboard.type(key)
     page.keyboard.press("Enter")
     page.get_by_role("button", name="Sign out").wait_for()
+    page.wait_for_load_state()  # the page is visible before its deferred scripts have run
 
 
 def visit(page: Page, path: str) -> Response | None:

@@ -157,6 +157,7 @@ def test_dead_tasks_can_be_inspected_and_requeued(service: RunningService, open_
     failed = page.get_by_role("region", name=re.compile("Failed tasks"))
     expect(failed.get_by_role("listitem")).to_have_count(3)
     expect(failed).to_contain_text("No space left on device")
+    page.wait_for_load_state()
     page.evaluate("() => { window.stays = true; }")
     for number in (11, 7, 3):
         failed.get_by_role("button", name=f"Retry {number} tasks that failed").click()
@@ -181,6 +182,7 @@ def test_tasks_can_be_found_and_cancelled_by_keyboard(service: RunningService, o
     page.keyboard.type("xyzzy")
     page.keyboard.press("Enter")
     expect(page.get_by_role("checkbox", name="Select Xyzzy")).to_have_count(3)
+    page.wait_for_url(re.compile("xyzzy"))
     page.get_by_role("checkbox", name="Select Xyzzy 2").focus()
     page.keyboard.press("Space")
     later = service.enqueue(queue, brief={"title": "Xyzzy again"})
@@ -237,6 +239,7 @@ def test_a_link_leads_to_the_questions_and_moved_buttons_pause(
     page.evaluate("(link) => { location.href = link; }", run(service, f"/work?queue={queue}").stdout.strip())
     page.get_by_role("button", name="Continue").click()
     expect(page.get_by_role("heading", level=1)).to_have_text("2 questions")
+    page.wait_for_load_state()  # the page's own listener must come before this one
     page.evaluate("""() => document.addEventListener("tessera:updated", () => {
       if (!document.querySelector("[aria-label='Yes: A?']")) document.querySelector(".rows button").click();
     })""")
@@ -323,13 +326,15 @@ def test_a_forged_form_is_rejected(service: RunningService, open_page: OpenPage)
 
 
 def test_an_expired_key_ends_the_session(service: RunningService, open_page: OpenPage) -> None:
-    """After the key expires, the next click shows the sign-in form with the reason."""
+    """After the key expires, the next click shows the reason, even if a live update noticed it first."""
     page = open_page("/work")
     sign_in(page, service.key(name="short"))
     connection = sqlite3.connect(service.store)
     with connection:
         connection.execute("update keys set expires_at = 1 where name = 'short'")
     connection.close()
+    service.enqueue(service.queue("expiring"))
+    expect(page.get_by_text("You are signed out.")).to_be_visible()
     page.get_by_role("link", name="Questions").first.click()
 
     expect(page.get_by_role("alert")).to_contain_text("expired or been revoked")

@@ -62,8 +62,12 @@ class SignIn:
         return self.show_form(request, status=HTTPStatus.OK)
 
     def session_expired(self, request: PageRequest) -> Response:
-        """End a session whose API key is no longer valid, and show the sign-in form."""
-        self._actions.sessions.end(request.secret)
+        """End a session whose API key is no longer valid, and show the sign-in form.
+
+        A script's request is refused but leaves the session, so that the user's next page gives the reason.
+        """
+        if request.http.headers.get(b"sec-fetch-dest") != b"empty":
+            self._actions.sessions.end(request.secret)
         return self.show_form(request, "Your API key has expired or been revoked, so nothing was changed.")
 
     async def sign_in(self, request: PageRequest) -> Response:
