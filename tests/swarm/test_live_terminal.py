@@ -30,6 +30,7 @@ from tests.system.agents.waiting import until
 PROGRAM = """\
 trap 'stty size' WINCH; trap 'echo interrupted' INT; trap '' HUP TERM
 env -i setsid ./codex 600 &
+until grep -qx codex /proc/$!/comm; do sleep 0.05; done
 echo "ready ${#GIVEN} ${WITHHELD:-alone}"
 while :; do sleep 0.05; done
 """

@@ -21,7 +21,8 @@ from tests.swarm.sandbox_scenario import is_unlocked
 
 ENV = {"PATH": os.defpath}
 # Holds a lock on the file `lock` until the end of its input, in a new session and without variables.
-DAEMON = "exec 3<&0 4> lock; flock 4; env -i setsid --fork sh -c 'read line <&3'"
+# `setsid --fork` can return before that session exists, so the command waits for a line from the daemon.
+DAEMON = "exec 3<&0 4> lock; flock 4; env -i setsid --fork sh -c 'echo; read line <&3' | read detached"
 
 
 def backend(**settings):
