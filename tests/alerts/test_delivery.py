@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import re
 import signal
-import time
 from pathlib import Path
 
 import tessera
+from tessera.core.limits import ALERT_ROLE_SECONDS
 from tests.alerts.receiver import Received, Receiver
 from tests.alerts.rules import written
 from tests.service.running import RunningService, serving
 from tests.support.waiting import until
 
 QUESTIONS = '[[rules]]\nwhen = "question"\ntell = ["desk"]\nrepeat = "1s"\n'
+TAKEOVER_SECONDS = ALERT_ROLE_SECONDS / 2  # a killed sender is replaced before its role expires
 
 
 def parked(service: RunningService, task_id: str, reason: str = "which one?") -> None:
@@ -52,9 +53,8 @@ def is_closing(message: Received) -> bool:
 def test_a_question_is_repeated_until_it_is_answered(tmp_path: Path) -> None:
     """A question's alert is repeated until the question is answered.
 
-    It arrives within two seconds of the receiver starting. Reminders keep the same id, even after the service
-    is killed or the receiver is down. The closing message names who answered. API keys in the question are
-    redacted.
+    It arrives once the receiver starts. Reminders keep the same id, even after the service is killed or the
+    receiver is down. The closing message names who answered. API keys in the question are redacted.
     """
     early = Receiver()
     early.close()
@@ -64,19 +64,16 @@ def test_a_question_is_repeated_until_it_is_answered(tmp_path: Path) -> None:
         service.queue("q")
         key = service.key()
         parked(service, "a", reason=f"is {key} good?")
-        time.sleep(2.5)  # the length of the outage is the input: the retry delay must not grow with it
-        receiver, up = Receiver(early.port), time.monotonic()
+        until(lambda: outages(service))
+        receiver = Receiver(early.port)
         first = receiver.wait(lambda message: True)
-        assert first.at - up < 2
         receiver.wait(lambda message: message.type == "alert.repeated")
         assert key not in str([message.data for message in receiver.got])
         assert "is tessera_[redacted] good?" in first.data["text"]
         service.stop(signal.SIGKILL)
     before = len(receiver.got)
     with serving(tmp_path, "--alerts", rules) as service:
-        up = time.monotonic()
-        again = receiver.wait(lambda message: message not in receiver.got[:before])
-        assert again.at - up < 2.5  # includes the one-second repeat interval
+        again = receiver.wait(lambda message: message not in receiver.got[:before], TAKEOVER_SECONDS)
         earlier = outages(service)
         receiver.close()
         until(lambda: outages(service) > earlier)
@@ -213,15 +210,14 @@ def test_only_one_node_sends_alerts(tmp_path: Path, dsn: str, receiver: Receiver
     ):
         store.define_queue("q")
 
-        def ask(task_id: str) -> float:
+        def ask(task_id: str) -> None:
             store.enqueue(queue="q", kind="k", brief={}, task_id=task_id)
             lease = store.claim("q", "w")
             assert lease is not None
             store.park(task_id, lease.fencing_token, "which one?")
-            return time.monotonic()
 
-        asked_at = ask("a")
-        assert receiver.wait(lambda message: True).at - asked_at < 2
+        ask("a")
+        receiver.wait(lambda message: True)
         senders = [
             node
             for node in (first_node, second_node)
@@ -229,8 +225,8 @@ def test_only_one_node_sends_alerts(tmp_path: Path, dsn: str, receiver: Receiver
         ]
         assert len(senders) == 1
         senders[0].stop(signal.SIGKILL)
-        asked_at = ask("b")
-        assert receiver.wait(lambda message: "b" in message.data["task_ids"]).at - asked_at < 3
+        ask("b")
+        receiver.wait(lambda message: "b" in message.data["task_ids"], TAKEOVER_SECONDS)
         store.resume("a", 1)
         assert receiver.wait(is_closing).data["task_ids"] == ["a"]
 

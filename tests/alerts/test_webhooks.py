@@ -107,6 +107,21 @@ def test_the_timeout_is_in_the_recommended_range() -> None:
     assert 15 <= TIMEOUT_SECONDS <= 30
 
 
+def test_a_local_receiver_is_retried_every_second(
+    store: Tessera, world: World, notifier: ManualNotifier, receiver: Receiver
+) -> None:
+    """The delay does not grow with the length of the outage."""
+    receiver.close()
+    task_ids = park_with(store, ["which one?"])
+    for _ in range(10):
+        notifier.poll()
+        world.pass_seconds(1)
+
+    with closing(Receiver(receiver.port)) as restarted:
+        notifier.poll()
+        assert [message.data["task_ids"] for message in restarted.got] == [task_ids]
+
+
 def test_one_poll_delivers_every_due_alert(
     store: Tessera, notifier: ManualNotifier, receiver: Receiver
 ) -> None:
