@@ -240,8 +240,10 @@ def test_a_link_leads_to_the_questions_and_moved_buttons_pause(
     page.get_by_role("button", name="Continue").click()
     expect(page.get_by_role("heading", level=1)).to_have_text("2 questions")
     page.wait_for_load_state()  # the page's own listener must come before this one
-    page.evaluate("""() => document.addEventListener("tessera:updated", () => {
-      if (!document.querySelector("[aria-label='Yes: A?']")) document.querySelector(".rows button").click();
+    page.evaluate("""() => document.addEventListener("tessera:updated", function tap() {
+      if (document.querySelector("[aria-label='Yes: A?']")) return;
+      document.removeEventListener("tessera:updated", tap); // a later update may come after the pause
+      document.querySelector(".rows button").click();
     })""")
     service.post("/v1/tasks/resume", {"task_id": first, "input": True})
     expect(page.get_by_role("heading", level=1)).to_have_text("1 question")
