@@ -23,6 +23,8 @@ from tests.support.slow_files import LONG_ONES
 
 TESTS = Path(__file__).parent
 os.environ["TESSERA_WAKE_FIND"] = "none"  # keep wake services from discovering real agents on this machine
+if LONG:
+    os.environ.setdefault("PYTEST_TIMEOUT", "3600")
 
 # Disable Hypothesis's time limits, so that a busy machine cannot fail a test.
 settings.register_profile(
