@@ -15,7 +15,7 @@ from tests.support import raw_sql
 
 
 @pytest.mark.parametrize("fault", ["is not responding", "timed out on a row lock"])
-def test_postgres_crashes_or_another_node_migrates(dsn, monkeypatch, caplog, fault):
+def test_postgres_crashes_or_another_node_migrates(dsn, monkeypatch, caplog, world, fault):
     tessera.open(dsn).close()
     set_up = engine.set_up
 
@@ -30,7 +30,7 @@ def test_postgres_crashes_or_another_node_migrates(dsn, monkeypatch, caplog, fau
             set_up(connection, *args)
 
     monkeypatch.setattr(engine, "set_up", disturbed)
-    with outages.when_available(lambda: tessera.open(dsn)) as store:
+    with outages.when_available(world.runtime(), lambda: tessera.open(dsn)) as store:
         assert store.queues() == []
     assert fault in caplog.text
 

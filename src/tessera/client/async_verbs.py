@@ -14,7 +14,7 @@ from tessera.core.canonical_json import ordered_json, request_json, strict_json
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES
 from tessera.library.blobs import _joined, _range
 from tessera.library.json_to_python import with_values
@@ -239,7 +239,7 @@ class AsyncVerbs:
         Example:
             output = await store.result(task_id, timeout=600)
         """
-        elapsed_us = (getattr(self._transport, "runtime", None) or real_runtime()).elapsed_us
+        elapsed_us = runtime_of(self._transport).elapsed_us
         start_us = elapsed_us()
         left = limits.WAIT_SECONDS_MAX if timeout is None else max(0, timeout)
         while True:

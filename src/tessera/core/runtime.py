@@ -1,5 +1,8 @@
 """Access to the clock and to random numbers, kept in one place so that tests can replace them.
 
+Only entry points call `real_runtime`, and they pass the result on. Timers of the event loop and timeouts of
+`threading` need no runtime, because a simulation replaces their clock.
+
 Tests can also use the runtime to simulate a crash at a named point in the code.
 """
 
@@ -43,6 +46,11 @@ def real_runtime() -> Runtime:
         new_id=_id_generator(),
         reach=_crash_at(at) if at else len,  # `len` is a no-op that costs a tenth of a Python function call
     )
+
+
+def runtime_of(transport: object) -> Runtime:
+    """Return a transport's runtime, or the real one if it has none, as an application's own may not."""
+    return getattr(transport, "runtime", None) or real_runtime()
 
 
 def _token() -> str:

@@ -110,7 +110,7 @@ class App:
         options.check_request(models.DefineQueue, "App", name=queue, **settings)
         self._connection = Connection(store, key)
         self._queue, self._settings, self._records_inputs = queue, settings, record_inputs
-        self._streams = Poller(lambda: self.store)
+        self._streams = Poller(lambda: self._connection)
         self._module: str = sys._getframe(1).f_globals.get("__name__", "")
         self._declarations: dict[str, Declaration] = {}
         self._tasks: dict[str, Task[..., Any]] = {}
@@ -387,9 +387,7 @@ class App:
             pass
         else:
             raise RuntimeError("app.work() cannot be called in a running event loop; use `await app.serve()`")
-        outages.when_available(lambda: self._worker_with_notices(queues, parallel, grace_seconds)).run(
-            once=once, drain=drain
-        )
+        self._worker_when_available(queues, parallel, grace_seconds).run(once=once, drain=drain)
 
     async def serve(
         self,
@@ -455,7 +453,7 @@ class App:
             TesseraError: The app's queues could not be set up, or the worker failed. `Handle.result` also
                 raises the worker's error.
         """
-        worker = outages.when_available(lambda: self._worker_with_notices(queues, parallel, grace_seconds))
+        worker = self._worker_when_available(queues, parallel, grace_seconds)
         thread = BackgroundWorker(worker)
         thread.start()
         self._background.append(thread)
@@ -527,6 +525,13 @@ class App:
 
     def _served(self, queues: str | Iterable[str] | None) -> list[str]:
         return self.queues if queues is None else [queues] if isinstance(queues, str) else list(queues)
+
+    def _worker_when_available(
+        self, queues: str | Iterable[str] | None, parallel: int, grace_seconds: float
+    ) -> Worker:
+        return outages.when_available(
+            self._connection.runtime, lambda: self._worker_with_notices(queues, parallel, grace_seconds)
+        )
 
     def _worker_with_notices(
         self, queues: str | Iterable[str] | None, parallel: int, grace_seconds: float

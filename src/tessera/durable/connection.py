@@ -8,7 +8,7 @@ import weakref
 from urllib.parse import urlsplit
 
 from tessera.app import open as open_store
-from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.runtime import Runtime, runtime_of
 from tessera.core.store_urls import Where, is_database, path_of, resolve_store_url
 from tessera.library import Tessera
 from tessera.storage.postgres.redacted import shown
@@ -58,7 +58,7 @@ class Connection:
     def runtime(self) -> Runtime:
         """The store's source of time and randomness, which a test may have replaced."""
         store = self._opened or self.given  # opening it could fail
-        return (isinstance(store, Tessera) and getattr(store.door, "runtime", None)) or real_runtime()
+        return runtime_of(store.door if isinstance(store, Tessera) else None)
 
     def close(self) -> None:
         """Close the store, unless it was passed in already open."""

@@ -18,7 +18,7 @@ from tessera.core.canonical_json import request_json
 from tessera.core.errors import TaskFailed, TesseraError, from_problem
 from tessera.core.loggers import logger
 from tessera.core.model_documents import encode_with_models
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES
 from tessera.library.applications import ApplicationMethods
 from tessera.library.blobs import BlobMethods
@@ -359,7 +359,7 @@ class Tessera(
         Example:
             output = store.result(task_id, timeout=600)
         """
-        elapsed_us = (getattr(self._transport, "runtime", None) or real_runtime()).elapsed_us
+        elapsed_us = runtime_of(self._transport).elapsed_us
         start_us = elapsed_us()
         left = limits.WAIT_SECONDS_MAX if timeout is None else max(0, timeout)
         while True:

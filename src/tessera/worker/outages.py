@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.reports import log
 
@@ -33,10 +33,10 @@ class Outage:
         return is_outage
 
 
-def when_available(request: Callable[[], T]) -> T:
+def when_available(runtime: Runtime, request: Callable[[], T]) -> T:
     """Call `request` until the store is available, and return its result."""
     outage = Outage()
     while True:
         with outage:
             return request()
-        real_runtime().sleep(RETRY_SECONDS)
+        runtime.sleep(RETRY_SECONDS)

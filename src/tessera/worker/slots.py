@@ -95,7 +95,7 @@ class WorkerRun:
         self._runtime = runtime
         self._clock = StoreClock()
         self._stopping = asyncio.Event()  # set when no more tasks may be claimed
-        self._attempts: set[Attempt] = set()
+        self._attempts: dict[Attempt, None] = {}  # ordered, so that a simulation repeats exactly
         self._last: Report | None = None
         self._dispatched: list[Slots] = []  # each dispatcher's slots
         self._vacated: list[Slot] = []  # waiting for `_claim_beside_poll`
@@ -446,13 +446,13 @@ class WorkerRun:
         kind = lease.kind if lease.kind in self._handlers else ANY
         with _in_trace(lease) as span:
             attempt = Attempt(held, Context(self._store, held), self._timer, self._runtime)
-            self._attempts.add(attempt)
+            self._attempts[attempt] = None
             if self._stopping.is_set():
                 attempt.stop()
             try:
                 self._last = report = await attempt.run(self._handlers[kind], self._is_async(kind))
             finally:
-                self._attempts.discard(attempt)
+                del self._attempts[attempt]
             if span is not None:
                 import_module("tessera.worker.otel_spans").set_outcome(span, report.word)
         self._listener.settled(report)

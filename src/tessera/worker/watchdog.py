@@ -44,7 +44,7 @@ class Watchdog:
         self,
         store: Tessera,
         link: Link,
-        attempts: set[Attempt],
+        attempts: dict[Attempt, None],
         claimant: tuple[list[str], str],
         on_stuck: Callable[[str], object] | None,
     ) -> None:
@@ -145,7 +145,7 @@ class Watchdog:
     async def _find_unreceived(self, link: Link, found: dict[str, HeldLease]) -> None:
         """Collect the leases in responses that the loop has not read, and end the claims that still wait."""
         while True:
-            for key in () if link.clock.is_unknown else self.open_claims.copy():
+            for key in () if link.clock.is_unknown else sorted(self.open_claims):
                 with suppress(TesseraError, TimeoutError):
                     async with asyncio.timeout(QUERY_SECONDS):  # without kinds, nothing new is leased
                         leases = await link.store.claim_batch(*self._claimant, 1, [], idempotency_key=key)

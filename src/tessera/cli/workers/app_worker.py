@@ -11,6 +11,7 @@ from click.core import ParameterSource
 from tessera.cli.common import options
 from tessera.cli.workers.app_loading import load_app
 from tessera.cli.workers.reporter import TerminalReporter
+from tessera.core.runtime import Runtime
 from tessera.durable.app import PARALLEL_DEFAULT
 from tessera.worker import monitoring, outages, shutdown
 from tessera.worker.command_handler import run_worker
@@ -29,7 +30,7 @@ _APPLICABLE: Final = _CLAIM_OPTIONS | {
 }
 
 
-def work_on_app(address: str, queues: tuple[str, ...]) -> None:
+def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None:
     """Load the Python app at `address` and run a worker for it, using the options of `tessera work`."""
     ctx = click.get_current_context()
     params = ctx.params
@@ -46,9 +47,10 @@ def work_on_app(address: str, queues: tuple[str, ...]) -> None:
     monitoring.start()
     served, parallel = queues or app.queues, params["parallel"] if "parallel" in given else PARALLEL_DEFAULT
     key = params["key_file"] and options.read_key(params["key_file"])
-    outages.when_available(lambda: ctx.with_resource(app.using(url, key=key)))
+    outages.when_available(runtime, lambda: ctx.with_resource(app.using(url, key=key)))
     try:
         worker = outages.when_available(
+            runtime,
             lambda: app.worker(
                 served,
                 parallel=parallel,
@@ -57,7 +59,7 @@ def work_on_app(address: str, queues: tuple[str, ...]) -> None:
                 effect_classes=params["effect_classes"] or None,
                 listener=reporter,
                 **options.given(grace_seconds=params["grace"]),
-            )
+            ),
         )
     except TypeError as error:
         raise click.ClickException(str(error)) from error

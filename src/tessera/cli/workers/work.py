@@ -15,6 +15,7 @@ import click
 
 from tessera.cli.common import options
 from tessera.core.errors import TesseraError
+from tessera.core.runtime import real_runtime
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -66,7 +67,7 @@ def _or_app(body: options.Body) -> options.Body:
         if _is_app(params):
             from tessera.cli.workers.app_worker import work_on_app
 
-            work_on_app(params["queue"], app_queues)
+            work_on_app(params["queue"], app_queues, real_runtime())
         elif app_queues:
             raise click.UsageError(
                 "--queue applies only to MODULE:APP (a Python app). Otherwise, pass the queue as the first "
@@ -75,7 +76,7 @@ def _or_app(body: options.Body) -> options.Body:
         else:
             ctx.with_resource(monitoring.log_to_stderr())
             monitoring.start()
-            body(retrying=outages.when_available, **params)
+            body(retrying=functools.partial(outages.when_available, real_runtime()), **params)
 
     return command
 

@@ -12,8 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from tessera import models
 from tessera.core.limits import SECOND_US, STREAMS_PER_REQUEST_MAX
-from tessera.core.runtime import real_runtime
-from tessera.library import Tessera
+from tessera.durable.connection import Connection
 from tessera.worker.outages import Outage
 
 POLL_SECONDS_MIN: Final = 0.008
@@ -67,8 +66,8 @@ class Stream:
 class Poller:
     """Waits for the next pages of streams. It reads nothing ahead, so a slow reader costs no memory."""
 
-    def __init__(self, store: Callable[[], Tessera]) -> None:
-        self._store = store
+    def __init__(self, connection: Callable[[], Connection]) -> None:
+        self._connection = connection
         self._wanted: dict[Page, dict[str, Any]] = {}
         self._changed = threading.Condition()
         self._thread: threading.Thread | None = None
@@ -81,18 +80,20 @@ class Poller:
             if self._thread is None or not self._thread.is_alive():  # a fork leaves no thread
                 self._thread = threading.Thread(target=self._run, name="tessera-streams", daemon=True)
                 self._thread.start()
-            self._active_us = real_runtime().elapsed_us()
+            self._active_us = self._connection().runtime.elapsed_us()
             self._changed.notify()
 
     def _run(self) -> None:
-        runtime, outage = real_runtime(), Outage()
+        outage = Outage()
         while wanted := self._waiting():
+            runtime = self._connection().runtime  # `App.using` can replace the store
             start_us = runtime.elapsed_us()
             for first in range(0, len(wanted), STREAMS_PER_REQUEST_MAX):
                 self._deliver(self._poll(wanted[first : first + STREAMS_PER_REQUEST_MAX], outage))
             idle, taken = ((runtime.elapsed_us() - at) / SECOND_US for at in (self._active_us, start_us))
             pause = min(max(POLL_SECONDS_MIN, idle * POLL_SHARE), POLL_SECONDS_MAX)
-            runtime.sleep(POLL_SECONDS_MAX if outage.error else max(pause - taken, pause / 3))
+            # Not `runtime.sleep`: a reader must not advance a fake clock, which would expire leases.
+            threading.Event().wait(POLL_SECONDS_MAX if outage.error else max(pause - taken, pause / 3))
 
     def _waiting(self) -> list[tuple[Page, dict[str, Any]]]:
         """Return the readers that wait. If none appears for a while, return [] to end the thread."""
@@ -107,7 +108,7 @@ class Poller:
         outcomes: list[Outcome] = []
         try:
             with outage:
-                pages = self._store().streams(place for _, place in wanted).pages
+                pages = self._connection().store.streams(place for _, place in wanted).pages
                 for (future, place), page in zip(wanted, pages, strict=True):
                     place["after"] = page.cursor
                     if page.events or page.ended:
