@@ -16,6 +16,7 @@ from tessera.cli.main import main
 from tessera.swarm import config
 from tessera.swarm.permissions.rules import Request, Rules
 from tessera.swarm.sandbox.landlock import Landlock
+from tests.support.long_runs import cases
 from tests.swarm.project import IDENTITY, TESSERA
 
 PYTEST = ".venv/bin/python -m pytest -q"
@@ -386,10 +387,14 @@ def test_a_command_as_the_agent(repository: Repository) -> None:
     assert [block.command for block in repository.swarm.agents] == ['A="b" ./fix']
 
 
-def test_ctest_decides_and_leaves_nothing_to_commit(repository: Repository) -> None:
+@cases("real", False, True)
+def test_ctest_decides_and_leaves_nothing_to_commit(repository: Repository, real: bool) -> None:
+    """Only the long form needs CMake. Otherwise, shell functions write and test in the build directory."""
+    stand_ins = 'cmake() { [ $1 = --build ] || touch "$4/cache"; }; ctest() (cd "$2" && grep good ../value); '
     repository.commit({"CMakeLists.txt": "project(a NONE)\nenable_testing()\nadd_test(a grep good ../value)"})
     repository.init("--no-sandbox")
-    script = f"{repository.swarm.workspace.setup} && {repository.swarm.landing.check}"
+    script = "" if real else stand_ins
+    script += f"{repository.swarm.workspace.setup} && {repository.swarm.landing.check}"
     for value in ("good", "bad"):
         repository.commit({"value": value})
         assert (subprocess.call(["sh", "-c", script]) == 0) == (value == "good")
