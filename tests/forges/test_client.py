@@ -15,6 +15,7 @@ import pytest
 import trustme
 from httpx import Request, Response
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.forges import connect, logs, tokens
 from tessera.swarm.forges.cache import ENTRY_BYTES, Page, PageCache
@@ -100,7 +101,7 @@ def test_gitea_under_a_path_may_shorten_pages_without_linking_them(server: Scrip
         return Response(200, json=[comment(n) | imported for n in numbers], headers={"x-total-count": "4"})
 
     server.script = respond
-    with closing(connect.open_forge(server.settings("forgejo", "/git"), ENV)) as forge:
+    with closing(connect.open_forge(server.settings("forgejo", "/git"), ENV, real_runtime())) as forge:
         assert [(each.id, each.author) for each in forge.comments(1)] == [(n, "ghost") for n in (1, 2, 3, 4)]
 
 
@@ -230,7 +231,10 @@ def test_threads_share_one_renewal_of_a_rejected_token(
         else Response(401, json={"message": sent.headers["authorization"]})
     )
     settings = config.Forge("github", server.settings().url, token_command=command)
-    with closing(connect.open_forge(settings, os.environ)) as forge, ThreadPoolExecutor(8) as pool:
+    with (
+        closing(connect.open_forge(settings, os.environ, real_runtime())) as forge,
+        ThreadPoolExecutor(8) as pool,
+    ):
         assert list(pool.map(forge.comments, range(8))) == [[]] * 8
         assert runs.read_text() == "/\n/\n"
 
@@ -306,7 +310,9 @@ def test_requests_use_the_proxy(server: Scripted, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setenv("http_proxy", server.origin)
     monkeypatch.setenv("no_proxy", "")
     with closing(
-        connect.open_forge(config.Forge("gitea", "http://forge.invalid/a/b", "FORGE_TOKEN"), ENV)
+        connect.open_forge(
+            config.Forge("gitea", "http://forge.invalid/a/b", "FORGE_TOKEN"), ENV, real_runtime()
+        )
     ) as forge:
         assert forge.comments(1) == []
     assert server.requests[0].headers["host"] == "forge.invalid"
@@ -314,7 +320,7 @@ def test_requests_use_the_proxy(server: Scripted, monkeypatch: pytest.MonkeyPatc
 
 def test_an_unavailable_forge_does_not_prevent_a_start(server: Scripted) -> None:
     server.script = lambda _: Response(502)
-    (message,) = connect.check(server.settings(), ENV)
+    (message,) = connect.check(server.settings(), ENV, real_runtime())
     assert message.startswith("warning: could not check the forge's token")
 
 
@@ -372,12 +378,12 @@ def test_a_certificate_must_come_from_an_authority_of_the_user(
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
     trustme.CA().cert_pem.write_to_path(tmp_path / "ca.pem")
     with (
-        closing(connect.open_forge(server.settings(), ENV)) as forge,
+        closing(connect.open_forge(server.settings(), ENV, real_runtime())) as forge,
         pytest.raises(ForgeError, match="set SSL_CERT_FILE"),
     ):
         forge.comments(1)
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    with closing(connect.open_forge(server.settings(), ENV)) as forge:
+    with closing(connect.open_forge(server.settings(), ENV, real_runtime())) as forge:
         assert forge.comments(1) == []
         server.script = lambda request: Response(301, headers={"location": str(request.url)})  # plain HTTP
         with pytest.raises(ForgeError, match=r"redirects GET .* to http://"):

@@ -8,6 +8,7 @@ from contextlib import closing
 import pytest
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.forges import connect
 from tessera.swarm.forges.model import Forge, ForgeNotFound, IssueLink, MergeRefused
@@ -43,7 +44,7 @@ def test_an_issue_becomes_a_merged_pull_request(team: Team, forge: Forge) -> Non
     first = _use_issues(team, forge)
     _use_pull_requests(team, forge)
 
-    (account,) = connect.check(team.settings(**FEATURES), team.env)
+    (account,) = connect.check(team.settings(**FEATURES), team.env, real_runtime())
     assert " as bot, " in account
     assert forge.has_label("Agent")
     team.rename_label("agent", "ai/agent")
@@ -51,9 +52,13 @@ def test_an_issue_becomes_a_merged_pull_request(team: Team, forge: Forge) -> Non
     assert len(forge.open_issues("ai/agent")) == 2
 
     with pytest.raises(InvalidRequest, match="outsider cannot push"):
-        list(connect.check(team.settings(**FEATURES), {TOKEN_VARIABLE: team.tokens["outsider"]}))
+        list(
+            connect.check(
+                team.settings(**FEATURES), {TOKEN_VARIABLE: team.tokens["outsider"]}, real_runtime()
+            )
+        )
     with pytest.raises(InvalidRequest, match=f"401.* from {TOKEN_VARIABLE} is invalid") as refusal:
-        list(connect.check(team.settings(**FEATURES), {TOKEN_VARIABLE: "not-the-real-value"}))
+        list(connect.check(team.settings(**FEATURES), {TOKEN_VARIABLE: "not-the-real-value"}, real_runtime()))
     assert "not-the-real-value" not in str(refusal.value)
     with pytest.raises(ForgeNotFound):
         forge.issue(first + 100)

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.forges import client
 from tessera.swarm.forges.connect import check, open_forge
@@ -74,7 +75,7 @@ def test_lists_span_pages_and_survive_a_new_name(empty: Team, monkeypatch: pytes
     team.call("POST", "/repos/maintainer/hidden/issues", title="Hidden")
     team.call("POST", f"issues/{blocked}/dependencies", owner="maintainer", repo="hidden", index=1)
     monkeypatch.setattr(client, "PAGE_ITEMS", 2)
-    with closing(open_forge(team.settings(), team.env)) as forge:
+    with closing(open_forge(team.settings(), team.env, real_runtime())) as forge:
         team.call("PATCH", "", name="renamed")
         (warning,) = _warnings(team.settings(), team.env)
         assert warning == f"{team.repository} has been renamed to maintainer/renamed"
@@ -156,7 +157,7 @@ def test_the_owner_gets_the_logs_of_a_private_repository(make_team: Callable[...
     settings = team.settings(pull_requests=config.PullRequests())
 
     def read_as(role: str) -> tuple[str, list[str]]:
-        with closing(open_forge(settings, {TOKEN_VARIABLE: team.tokens[role]})) as forge:
+        with closing(open_forge(settings, {TOKEN_VARIABLE: team.tokens[role]}, real_runtime())) as forge:
             (job,) = forge.checks(commit)
             return forge.log_end(job, 100), _warnings(settings, {TOKEN_VARIABLE: team.tokens[role]})
 

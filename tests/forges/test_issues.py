@@ -369,7 +369,7 @@ def test_one_lander_polls_and_another_takes_over(github_team, tmp_path, monkeypa
 
     def polling(store, name):
         settings = github_team.settings(issues=config.Issues(LABEL), poll_seconds=0.05)
-        forge = open_forge(settings, github_team.env)
+        forge = open_forge(settings, github_team.env, real_runtime())
         monkeypatch.setattr(forge, "open_issues", lambda _: polled[name].set() or [])
         return poller.running(
             forge, store, WorkerSpec(name, "/", (QUEUE,), forge=settings), print, real_runtime()
@@ -399,7 +399,7 @@ def test_a_drain_learns_of_errors_and_of_a_poller_with_other_queues(github_team,
     monkeypatch.setattr(IssueSource, "poll", poll)
     with (
         tessera.open(tmp_path / "store.db") as store,
-        closing(open_forge(settings, github_team.env)) as forge,
+        closing(open_forge(settings, github_team.env, real_runtime())) as forge,
     ):
         for queue in spec.queues:
             store.define_queue(queue)
@@ -452,7 +452,9 @@ def test_a_long_conversation_fits_in_a_brief():
 def test_a_comment_on_a_pull_request_is_not_repeated_from_another_machines_account(issues):
     team = issues.team
     number = team.open_issue("One")
-    with closing(open_forge(team.settings(), {TOKEN_VARIABLE: team.tokens["maintainer"]})) as other:
+    with closing(
+        open_forge(team.settings(), {TOKEN_VARIABLE: team.tokens["maintainer"]}, real_runtime())
+    ) as other:
         for forge in (issues.forge, other):
             texts.comment_once(forge, number, texts.CANCELLED, "a", "The task was cancelled.")
     assert len(team.comments(number)) == 1

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.forges import tokens
 
@@ -68,9 +69,9 @@ def test_a_token_belongs_to_one_host(
     env |= dict(word.split("=") for word in variables.split())
     if source is None:
         with pytest.raises(InvalidRequest, match=f"found no token for {root}: set OWN, or run"):
-            tokens.find(settings, env)
+            tokens.find(settings, env, real_runtime())
     else:
-        token = tokens.find(settings, env)
+        token = tokens.find(settings, env, real_runtime())
         assert token.source == source
         assert token.value == env.get(source) or token.value in ("saved", "0123", "helped")
         assert "value" not in repr(token)
@@ -79,7 +80,7 @@ def test_a_token_belongs_to_one_host(
 def test_a_saved_login_is_not_used_without_its_encryption(env: dict[str, str]) -> None:
     for root in ("tea.example/git", "helper.example"):
         with pytest.raises(InvalidRequest, match="found no token"):
-            tokens.find(config.Forge("gitea", f"http://{root}/team/project"), env)
+            tokens.find(config.Forge("gitea", f"http://{root}/team/project"), env, real_runtime())
 
 
 @pytest.mark.parametrize(
@@ -109,4 +110,4 @@ def test_a_misplaced_token_is_refused_without_repeating_it(env: dict[str, str]) 
     with pytest.raises(
         InvalidRequest, match=r"^the token from OWN has a space or an invalid character: replace it$"
     ):
-        tokens.find(config.Forge("gitea", url, "OWN"), {**env, "OWN": f"{secret}\n{secret}"})
+        tokens.find(config.Forge("gitea", url, "OWN"), {**env, "OWN": f"{secret}\n{secret}"}, real_runtime())

@@ -63,7 +63,7 @@ class ForgeSwarm(Swarm):
         assert spec.forge is not None
         forge_settings = msgspec.structs.replace(spec.forge, **settings)
         spec = msgspec.structs.replace(spec, forge=forge_settings)
-        with closing(open_forge(forge_settings, self.team.env)) as forge:
+        with closing(open_forge(forge_settings, self.team.env, real_runtime())) as forge:
             yield Watcher(forge, self.lander_store, spec, self.messages.append, runtime or real_runtime())
 
     def poll(self) -> None:
@@ -72,7 +72,7 @@ class ForgeSwarm(Swarm):
         assert spec.forge is not None
         with (
             mock.patch.dict(os.environ, env, clear=True),
-            closing(open_forge(spec.forge, self.team.env)) as forge,
+            closing(open_forge(spec.forge, self.team.env, real_runtime())) as forge,
         ):
             poller.Mirror(forge, self.lander_store, spec, self.messages.append, real_runtime()).poll(
                 lambda _: False
@@ -142,10 +142,16 @@ class ForgeSwarm(Swarm):
     def _land(self, landing: dict[str, Any]) -> None:
         spec, env = self._spec(None, landing), self._project.env
         assert spec.forge is not None
-        with mock.patch.dict(os.environ, env, clear=True), closing(open_forge(spec.forge, env)) as forge:
+        with (
+            mock.patch.dict(os.environ, env, clear=True),
+            closing(open_forge(spec.forge, env, real_runtime())) as forge,
+        ):
             say = self.messages.append
             self._run(
-                create_worker(spec, self.lander_store, say, self._reporter, True, forge=forge), QUEUES[1]
+                create_worker(
+                    spec, self.lander_store, say, real_runtime(), self._reporter, True, forge=forge
+                ),
+                QUEUES[1],
             )
 
     def _make_due(self, queue: str) -> bool:

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from tessera.cli.main import main
 from tessera.cli.workers.reporter import TerminalReporter
+from tessera.core.runtime import real_runtime
 from tessera.swarm.config import Agents
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.workers import agent_worker
@@ -33,7 +34,9 @@ def worker_for(project: Project, agents: Agents, messages: list[str], **settings
     breaker = settings.pop("breaker", None)
     spec = WorkerSpec("w", str(project.path), agents=agents, **settings)
     env, reporter = {"TESSERA_STORE": project.env["TESSERA_STORE"]}, TerminalReporter(quiet=True)
-    with agent_worker(spec, project.store, env, messages.append, reporter, breaker=breaker) as worker:
+    with agent_worker(
+        spec, project.store, env, messages.append, real_runtime(), reporter, breaker=breaker
+    ) as worker:
         yield worker
 
 

@@ -12,6 +12,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm import blockers
 from tessera.swarm.attestation import archive
 from tessera.swarm.config import Landing, Provenance
@@ -77,7 +78,7 @@ def lander(project: Project, publish: bool = False, **settings: Any) -> Iterator
         provenance=Provenance(publish),
     )
     with ThreadPoolExecutor(1) as pool:
-        worker = create_worker(spec, project.store, messages.append)
+        worker = create_worker(spec, project.store, messages.append, real_runtime())
         running = pool.submit(worker.run)
         try:
             yield messages

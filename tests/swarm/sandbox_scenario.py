@@ -23,6 +23,7 @@ from unittest import mock
 
 import msgspec
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.sandbox.sandbox import Sandbox
@@ -76,7 +77,7 @@ def observe(base: Path, settings: dict[str, Any], *, lands: bool = False) -> dic
 
 def _launch(project: Project, settings: dict[str, Any], run: dict[str, str]) -> None:
     repository, sandbox = (
-        Repository(project.path),
+        Repository(project.path, real_runtime()),
         Sandbox.open(msgspec.convert(settings, config.Sandbox), print),
     )
     workspaces = Workspaces(repository, config.Workspace(caches={"build": ""}), print, sandbox)
@@ -107,7 +108,7 @@ def _land(project: Project, settings: dict[str, Any], run: dict[str, str]) -> No
 @contextmanager
 def _targets(base: Path, project: Project) -> Iterator[dict[str, Any]]:
     """Create what the probes aim at. All of it belongs to the test."""
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     other = repository.worktrees.begin("other", 1, repository.local_target())[0]
     _write(project.path / ".tessera/key", "dummy")
     with ExitStack() as stack:

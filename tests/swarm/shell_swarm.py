@@ -11,6 +11,7 @@ from unittest import mock
 
 import msgspec
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm import blockers, lander
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.workers import agent_worker
@@ -122,7 +123,9 @@ class Swarm:
         spec, say = self._spec(agents, landing), self._messages.append
         with (
             mock.patch.dict(os.environ, self._project.env, clear=True),
-            agent_worker(spec, self._store, store_env, say, self._reporter, breaker=None) as worker,
+            agent_worker(
+                spec, self._store, store_env, say, real_runtime(), self._reporter, breaker=None
+            ) as worker,
         ):
             self._run(worker, QUEUE)
 
@@ -130,7 +133,9 @@ class Swarm:
         with mock.patch.dict(os.environ, self._project.env, clear=True):
             spec = self._spec(None, landing)
             self._run(
-                lander.create_worker(spec, self._store, self._messages.append, self._reporter, True),
+                lander.create_worker(
+                    spec, self._store, self._messages.append, real_runtime(), self._reporter, True
+                ),
                 QUEUES[1],
             )
 

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from tessera.core.errors import NotFound
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import TaskBranch
@@ -33,7 +34,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_trust_applies_only_if_the_user_has_given_it(project: Project, home: Path) -> None:
     """An untrusted checkout gets neither trust nor its own allow rules. Invalid files are ignored."""
     project.commit(".claude/settings.json", json.dumps({"permissions": {"allow": ["Bash"]}}))
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     worktree, _ = repository.worktrees.begin("a", 1, repository.local_target())
     local_settings = worktree.path / ".claude" / "settings.local.json"
 
@@ -66,7 +67,7 @@ def test_copied_settings_are_not_committed(project: Project, home: Path) -> None
     project.write("CLAUDE.md", "My instructions.")
     (project.path / ".claude" / "skills").mkdir()
     (project.path / ".claude" / "skills" / "linked").symlink_to(home)
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     worktree, _ = repository.worktrees.begin("a", 1, repository.local_target())
 
     agent_settings.copy(repository, worktree)
@@ -94,7 +95,7 @@ def test_open_finds_a_worktree_by_its_name(
     program.chmod(0o700)
     monkeypatch.setenv("PATH", f"{program.parent}{os.pathsep}{os.environ['PATH']}")
     assert root_of(project.path) is None
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     worktree, attempt = repository.worktrees.begin("a", 1, repository.local_target())
     (worktree.path / "work").write_text("unfinished")
     project.task("a")
@@ -105,7 +106,7 @@ def test_open_finds_a_worktree_by_its_name(
         recorded = TaskBranch(str(directory / worktree.name), attempt.branch, attempt.base)
         saved = msgspec.to_builtins(Checkpoint("claude", "s1", recorded, 0, 0))
         project.store.heartbeat("a", lease.fencing_token, checkpoint=saved)
-        open_session(project.store, root_of(project.path), "a")
+        open_session(project.store, root_of(project.path), "a", real_runtime())
         return report.read_text().strip()
 
     old_location = repository.root / ".tessera" / "worktrees"

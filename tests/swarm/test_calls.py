@@ -9,6 +9,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import DAY_SECONDS, SECOND_US
+from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
 from tessera.durable import prices
 from tessera.errors import InvalidState
@@ -76,7 +77,7 @@ def test_a_workflow_decides_what_lands(project, tmp_path, monkeypatch):
     assert f"tessera/{result['unlanded']}/1" in kept
     for days, expected in ((6, kept), (2, ["main"])):
         with later(project, days) as future:
-            unlanded.delete_abandoned(future, Repository(project.path, Landing(), print))
+            unlanded.delete_abandoned(future, Repository(project.path, real_runtime(), Landing(), print))
         assert project.branches() == expected
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
 from tessera.core.timestamps import instant_us
 from tessera.swarm import blockers
 from tessera.swarm.config import Agents, Workspace
@@ -183,7 +184,7 @@ def test_a_finished_agent_is_not_run_again_when_its_worktree_is_gone(project: Pr
     add(project, "a")
     broken = hook(project, "exit 1")
     assert "blocked" in work(project, "echo once >> log")
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     repository.worktrees.remove(*repository.worktrees.all(), "Unfinished", lambda: None)
     broken.unlink()
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.processes.launcher import Launcher
@@ -30,7 +31,7 @@ def test_hooks_work_together_with_husky(
     """Both Tessera's checks and husky's hook run, and the user's git config does not change."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "it's [state]"))
     config = (project.path / ".git" / "config").read_bytes()
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     worktree, _ = repository.worktrees.begin("a", 1, repository.local_target())
     env = {**project.env, "TESSERA_STORE": "unreachable://"}
     project.task("a", alone=["path:src"])

@@ -22,6 +22,7 @@ import tessera
 from tessera.cli.main import main
 from tessera.cli.review import lookup
 from tessera.cli.workers.demo_console import Console
+from tessera.core.runtime import real_runtime
 from tessera.demo import scratch
 from tessera.reviews.verdicts import REQUEST_CHANGES, Verdict
 from tessera.swarm import config
@@ -127,7 +128,7 @@ def test_the_demo_needs_no_web_ui(
         store.park("a", store.claim("tasks", "agent").fencing_token, "Which?", input_schema={"enum": ["b"]})
         up = Mock(has_exited=Mock(side_effect=[False, False, True]))
         log = io.StringIO()
-        Console(place, up, log, Signals(), is_interactive=False, is_paced=False).follow()
+        Console(place, up, log, Signals(), is_interactive=False, is_paced=False).follow(real_runtime())
         assert store.task("a").state == "ready"
     assert "Which? [b] b (answered by the scripted user)" in capsys.readouterr().out
 

@@ -13,6 +13,7 @@ import pytest
 from httpx import Request, Response
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.git.checkout import Checkout
@@ -53,7 +54,7 @@ class Setup:
         """Run the start-up check, and return its messages."""
         swarm = config.Swarm((config.Agents(command="true"),), landing=landing, forge=self.settings)
         messages: list[str] = []
-        require_forge(swarm, Checkout(self.project.path), os.environ, messages.append)
+        require_forge(swarm, Checkout(self.project.path), os.environ, messages.append, real_runtime())
         return "\n".join(messages)
 
     def problems(self, landing: config.Landing = LANDING) -> str:
@@ -64,7 +65,7 @@ class Setup:
 
     def change(self, path: str) -> tuple[Remote, str]:
         """Create a commit on top of the remote's `main` that adds a file."""
-        repository = Repository(self.project.path, LANDING, forge=self.settings)
+        repository = Repository(self.project.path, real_runtime(), LANDING, forge=self.settings)
         git, remote = repository.clone.git, repository.remote
         assert remote is not None
         tip, index = str(remote.fetch("main")), {"GIT_INDEX_FILE": str(self.project.path.parent / "index")}
@@ -233,17 +234,21 @@ def test_agents_cannot_change_or_reveal_what_the_token_command_uses(
     for command in (f"sh {script}", f"'{tmp_path}/link' --new"):
         swarm = config.Swarm((config.Agents(command="true"),), forge=settings(command))
         with pytest.raises(InvalidRequest, match="move the file out of"):
-            require_forge(swarm, Checkout(project.path), os.environ, print)
+            require_forge(swarm, Checkout(project.path), os.environ, print, real_runtime())
         with pytest.raises(InvalidRequest, match="move the file out of"):  # as in `work` and `land`
-            Repository(project.path, forge=swarm.forge)
+            Repository(project.path, real_runtime(), forge=swarm.forge)
     monkeypatch.chdir(project.path)
     with pytest.raises(InvalidRequest, match=r"`token_command` under .* failed"):
-        open_forge(settings("sh .git/token.sh"), os.environ)
+        open_forge(settings("sh .git/token.sh"), os.environ, real_runtime())
 
     forge = settings(f'test -d "$HOME" -o -d {tmp_path} && echo "made-from-${{APP_KEY}}"')
     monkeypatch.setenv("APP_KEY", "private")
-    assert "made-from-private" in known_secrets.of_worker(WorkerSpec("a", ".", ("fixes",), forge=forge))
-    visible = Repository(project.path, forge=forge).without_tokens({"APP_KEY": "private", "HOME": "/home"})
+    assert "made-from-private" in known_secrets.of_worker(
+        WorkerSpec("a", ".", ("fixes",), forge=forge), real_runtime()
+    )
+    visible = Repository(project.path, real_runtime(), forge=forge).without_tokens(
+        {"APP_KEY": "private", "HOME": "/home"}
+    )
     assert visible == {"HOME": "/home"}
 
 

@@ -73,7 +73,7 @@ def test_a_live_session_cannot_get_the_token_from_tmux(
 ) -> None:
     monkeypatch.setenv("OWN_TOKEN", SECRET)
     monkeypatch.setenv("KEPT", "yes")
-    repository = Repository(project.path, forge=config.Forge(**FORGE))
+    repository = Repository(project.path, real_runtime(), forge=config.Forge(**FORGE))
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     script = f"{PROBE} && tmux show-environment -g > seen && echo clean; echo checked; exec cat"
     with TemporaryDirectory("t.") as scratch:

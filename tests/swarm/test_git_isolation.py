@@ -14,11 +14,13 @@ from unittest import mock
 
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm.git import exchange
 from tessera.swarm.git.agent_repository import AgentRepository
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
+from tests.swarm import git_crypt
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -65,7 +67,7 @@ def shell(worktree: Worktree, script: str) -> str:
 
 
 def begin(project: Project) -> tuple[Repository, Worktree]:
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     return repository, repository.worktrees.begin("a", 1, repository.local_target())[0]
 
 
@@ -123,7 +125,7 @@ def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
 ) -> None:
     """The agent commits LFS and git-crypt files itself, without signing. Husky's hook checks the result."""
     project.git("lfs", "install", "--local")
-    project.git("crypt", "init")
+    git_crypt.init(project)
     project.commit(".gitattributes", "*.bin filter=lfs -text\n*.secret filter=git-crypt")
     project.commit("old.bin", "large")
     project.commit("old.secret", "swordfish")
@@ -248,7 +250,7 @@ def test_a_worktree_that_shared_the_clone_continues(project: Project, tmp_path: 
         f" git config filter.mine.clean 'touch {tmp_path}/marker; cat'",
     )
 
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     (worktree,) = repository.worktrees.all()
     worktree.repair_link()
     assert shell(worktree, "git status --short; git config filter.mine.clean").startswith("A  b\ntouch")

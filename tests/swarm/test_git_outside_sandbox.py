@@ -10,6 +10,7 @@ from unittest import mock
 
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git import mirror
 from tessera.swarm.git.command import Git
@@ -84,7 +85,9 @@ def test_every_kind_of_file_that_git_uses_is_found(project: Project, monkeypatch
     monkeypatch.setenv("PATH", str(project.path / "bin"), prepend=os.pathsep)
     used = [".lfsconfig", "bin/new", "tools/merge", "tools/sign", "tools/ssh", "tools/helper"]
 
-    assert Repository(project.path).clone.used_by_git([*used, "README", "tools/other"]) == used
+    assert (
+        Repository(project.path, real_runtime()).clone.used_by_git([*used, "README", "tools/other"]) == used
+    )
 
 
 def test_a_server_cannot_redirect_git(project: Project, tmp_path: Path) -> None:
@@ -94,7 +97,7 @@ def test_a_server_cannot_redirect_git(project: Project, tmp_path: Path) -> None:
     project.commit("d/a", "old")
     project.commit("d/b", "old")
     project.commit("gone/file", "old")
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     base = repository.local_target()
     worktree = repository.worktrees.begin("a", 1, base)[0]
     directory = worktree.path / "d"
@@ -126,7 +129,7 @@ def test_a_server_cannot_redirect_git(project: Project, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("processes", [[], [strays.owner()]], ids=["idle", "busy"])
 def test_a_named_pipe_does_not_stall_git(project: Project, processes: Sequence[str]) -> None:
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     worktree.mirror.use_during(processes)
     (worktree.path / "d").mkdir()
@@ -144,7 +147,7 @@ def test_changes_in_the_mirror_survive_a_crash(project: Project) -> None:
     """Otherwise the next commit would undo them."""
     before = project.git("rev-parse", "main")
     project.commit("README", "Changed")
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     worktree.mirror.use_during([strays.owner()])
     execute = Git._execute

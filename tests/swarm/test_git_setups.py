@@ -12,9 +12,11 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import real_runtime
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
+from tests.swarm import git_crypt
 from tests.swarm.project import AGENT, IDENTITY, Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -124,7 +126,7 @@ def test_a_worktree_on_an_unmounted_drive_survives(landed: Project) -> None:
 
 def test_git_crypt_files_are_readable_and_land_encrypted(project: Project, swarm: Swarm) -> None:
     """Agents and the check get plain text. Neither a commit nor the store gets it."""
-    project.git("crypt", "init")
+    git_crypt.init(project)
     project.commit(".gitattributes", "*.secret filter=git-crypt diff=git-crypt")
     project.commit("old.secret", "swordfish")
     swarm.task("a", "grep -q swordfish old.secret; echo marlin > new.secret")
@@ -226,7 +228,7 @@ def test_a_bare_repository_is_used_through_a_worktree(project: Project, swarm: S
 
 def test_an_interrupted_copy_leaves_no_partial_commit(project: Project) -> None:
     """The private clone takes a commit's presence as proof that its files are there too."""
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     project.commit("large.txt", random.Random(0).randbytes(100_000).hex())
     limited = project.write(
         ".git/bin/git", f'#!/bin/sh\nulimit -f 20\nexec {shutil.which("git")} "$@"', executable=True

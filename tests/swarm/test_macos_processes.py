@@ -12,6 +12,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm.processes import hidden_environments, strays
 from tessera.wake import processes
 from tessera.wake.processes import started
@@ -86,7 +87,7 @@ def test_a_descendant_is_found_outside_the_worktree(tmp_path: Path) -> None:
         children = psutil.Process(agent.pid).children
         until(lambda: [child.name() for child in children()] == ["sleep"])
         (child,) = children()
-        strays.end_of_worktree(tmp_path)
+        strays.end_of_worktree(tmp_path, real_runtime())
 
     assert started(child.pid) is None
 

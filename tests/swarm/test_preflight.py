@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.core.safe_text import last_lines
 from tessera.swarm import config
 from tessera.swarm.git.command import GitError
@@ -196,7 +197,7 @@ def test_a_silent_check_shows_its_last_output(
     monkeypatch.setattr(launcher, "SILENCE_SECONDS", 0)
     log = tmp_path / "log"
     check = f"echo 55 failing; until grep -qx '55 failing' {log}; do sleep 0.05; done"
-    repository = Repository(project.path, config.Landing(check=check, timeout_seconds=60))
+    repository = Repository(project.path, real_runtime(), config.Landing(check=check, timeout_seconds=60))
     checker = Checker(repository, Workspaces(repository, config.Workspace(), print), log.write_text)
     assert checker.run(repository.local_target()) is None
     assert "the check is still running, and has been silent" in log.read_text()
@@ -204,7 +205,7 @@ def test_a_silent_check_shows_its_last_output(
 
 @pytest.mark.parametrize("setup", [None, "cat ~/data"])
 def test_advice_about_the_sandbox_is_not_for_agents(project: Project, setup: str | None) -> None:
-    repository = Repository(project.path, config.Landing(check="cat ~/data"))
+    repository = Repository(project.path, real_runtime(), config.Landing(check="cat ~/data"))
     workspaces = Workspaces.open(repository, config.Workspace(setup=setup), config.Sandbox(), print)
     failure = Checker(repository, workspaces).run(repository.local_target())
     assert "[sandbox]" in failure.hint

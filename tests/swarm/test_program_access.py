@@ -7,6 +7,7 @@ import time
 import pytest
 
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.runners import program_state
@@ -83,7 +84,7 @@ def home(tmp_path, monkeypatch):
 @pytest.fixture
 def workspaces(project, home):
     sandbox = Sandbox.open(config.Sandbox(), print)
-    return Workspaces(Repository(project.path), config.Workspace(), print, sandbox)
+    return Workspaces(Repository(project.path, real_runtime()), config.Workspace(), print, sandbox)
 
 
 def begin(workspaces, task_id):
@@ -204,7 +205,7 @@ def test_a_readable_home_reveals_no_login_or_conversation(project, home):
     write(home / "notes", "notes")
     write(home / ".claude/skills/own", " and a skill")
     sandbox = Sandbox.open(config.Sandbox(read=("~",)), print)
-    workspaces = Workspaces(Repository(project.path), config.Workspace(), print, sandbox)
+    workspaces = Workspaces(Repository(project.path, real_runtime()), config.Workspace(), print, sandbox)
     worktree = begin(workspaces, "a")
     command = f"cd {home}; cat {' '.join(secrets)} .local/share/*/* notes ~/.claude/skills/own 2> /dev/null"
     with program_access(workspaces, worktree, "claude") as granted:

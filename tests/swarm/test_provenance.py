@@ -204,7 +204,9 @@ def test_batch_and_crash(
     monkeypatch.setattr(Destination, "advance", crash_after_advance)
     monkeypatch.setattr(Path, "unlink", crash_after_signing)
     landings.land(project, check="true", strategy=strategy)
-    attester.Attester(Repository(project.path), print, real_runtime(), publishes=False).retry()
+    attester.Attester(
+        Repository(project.path, real_runtime()), print, real_runtime(), publishes=False
+    ).retry()
 
     assert len(project.files(archive.REF)) == 4
     assert project.git("log", "--format=%h", "--diff-filter=M", archive.REF) == ""
@@ -241,7 +243,7 @@ def test_people_and_the_reported_model_are_named(
     project.git("push", "--quiet", "origin", f"{agents['commit']}:refs/heads/pr")
     earlier = commit("Bob <bob@example.org>", agents["commit"], "Fix a typo")
     remote.git("update-ref", "refs/heads/pr", earlier)
-    repository = Repository(project.path, Landing(push="origin"))
+    repository = Repository(project.path, real_runtime(), Landing(push="origin"))
     repository.remote.fetch("pr")
     record = {"branch": "pr", "url": "https://forge.example/1", "head": earlier}
     returned = {"branch": "b", "commit": earlier, "times": 1, "task": "a", "pull_request": record}
@@ -302,7 +304,7 @@ def test_failures_are_retried(project: Project, tmp_path: Path, monkeypatch: pyt
 @pytest.mark.parametrize("push", [None, "origin"])
 def test_the_new_branch_is_mentioned_once(project: Project, origin: Path, push: str | None) -> None:
     """Later landings and later landers do not mention it again."""
-    repository, messages = Repository(project.path, Landing(push=push)), []
+    repository, messages = Repository(project.path, real_runtime(), Landing(push=push)), []
     for task_id in "ab":
         archive.add(repository.checkout.git, {archive.file_name("f" * 40, task_id): b"statement"})
         attester.Attester(repository, messages.append, real_runtime(), publishes=True).retry()
@@ -326,7 +328,7 @@ def test_machines(project: Project, origin: Path, tmp_path: Path) -> None:
     def publish(number: int) -> None:
         path = tmp_path / f"machine-{number}"
         subprocess.run(["git", "clone", "--quiet", origin, path], env=project.env, check=True)
-        repository = Repository(path, Landing(push="origin"))
+        repository = Repository(path, real_runtime(), Landing(push="origin"))
         assert repository.remote is not None
         own = archive.file_name(f"{number:040}", "task")
         archive.add(

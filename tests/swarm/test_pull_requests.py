@@ -138,7 +138,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     )
     team.push(branch, {"meanwhile": "text"})
     swarm.reach("a", "CI", rounds=3)
-    checkout, tasks = Repository(project.path).checkout, reported.of_queue(store, QUEUE)
+    checkout, tasks = Repository(project.path, real_runtime()).checkout, reported.of_queue(store, QUEUE)
     assert [line for line in leftovers.report(checkout, "main", tasks) if "not merged" in line] == [
         f"not merged: the pull request {pull['html_url']}"
     ]

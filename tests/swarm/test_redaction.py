@@ -12,6 +12,7 @@ import pytest
 
 from tessera.core.errors import NotFound, Unavailable
 from tessera.core.redaction import MARK, Redactor
+from tessera.core.runtime import real_runtime
 from tessera.swarm.config import Forge, Workspace
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.spec import WorkerSpec
@@ -89,7 +90,7 @@ def test_known_secrets(tmp_path: Path) -> None:
         forge=Forge(kind="github", url="https://forge.test/a/b", token_env="CI_BOT"),
     )
     with mock.patch.dict(os.environ, env, clear=True):
-        found = set(known_secrets.of_worker(spec, {"TESSERA_KEY": "key"}))
+        found = set(known_secrets.of_worker(spec, real_runtime(), {"TESSERA_KEY": "key"}))
     assert found == {
         *(
             "from the file",

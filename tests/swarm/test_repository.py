@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.target_branch import TargetBranch
@@ -21,7 +22,7 @@ def test_concurrent_attempts_do_not_disturb_each_other(project: Project) -> None
     """Creating the clone, fetching, and adding and removing worktrees all overlap."""
 
     def attempt(task_id: str) -> None:
-        repository = Repository(project.path)
+        repository = Repository(project.path, real_runtime())
         repository.clone.refresh()
         worktree, _ = repository.worktrees.begin(task_id, 1, repository.starting_point())
         (worktree.path / task_id).touch()
@@ -47,7 +48,7 @@ def test_a_half_created_worktree_is_discarded(project: Project) -> None:
     """Its missing files must not be committed as deletions."""
     project.commit("z.txt", "The last file.")
     kill_git_before_writing(project, "z.txt")
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     base = repository.starting_point()
 
     with pytest.raises(GitKilled):
@@ -70,7 +71,7 @@ def test_an_interrupted_fast_forward_is_undone(project: Project) -> None:
     project.git("switch", "--quiet", "main")
     project.write("README", "Mine.")
     kill_git_before_writing(project, "z.txt")
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     target = TargetBranch(repository.checkout, repository.clone, "main")
     commits = project.git("rev-parse", "main", "work").split()
     with pytest.raises(GitKilled):
@@ -89,7 +90,7 @@ def test_an_interrupted_fast_forward_is_undone(project: Project) -> None:
 
 def test_only_abandoned_locks_of_tessera_are_removed(project: Project) -> None:
     """While a lock is held, the worktree is kept. A lock in the user's checkout is never removed."""
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     worktree, _ = repository.worktrees.begin("task", 1, repository.starting_point())
     (worktree.path / "a.txt").write_text("one\n")
     users_lock = project.path / ".git/index.lock"
@@ -106,7 +107,7 @@ def test_only_abandoned_locks_of_tessera_are_removed(project: Project) -> None:
 
 def test_work_on_a_detached_head_gets_a_branch(project: Project) -> None:
     messages = []
-    repository = Repository(project.path, say=messages.append)
+    repository = Repository(project.path, real_runtime(), say=messages.append)
     worktree = repository.worktrees.add("opened.1", repository.starting_point())
     (worktree.path / "mine.txt").touch()
 
@@ -116,7 +117,7 @@ def test_work_on_a_detached_head_gets_a_branch(project: Project) -> None:
 
 
 def test_the_users_commits_on_a_task_branch_are_never_overwritten(project: Project) -> None:
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     project.git("branch", "tessera/task/1")
     worktree, place = repository.worktrees.begin("task", 1, repository.starting_point())
     assert place.branch == "tessera/task/2"
@@ -131,7 +132,7 @@ def test_the_users_commits_on_a_task_branch_are_never_overwritten(project: Proje
 
 
 def test_agents_see_the_users_current_branches_and_tags(project: Project) -> None:
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     project.commit("later.txt", "Committed after the clone was made.")
     project.git("tag", "v1")
     project.git("branch", "feature")

@@ -10,6 +10,7 @@ import pytest
 
 from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.processes import strays
 from tessera.swarm.sandbox import policy, toolchains
@@ -98,7 +99,7 @@ def test_landlock_ends_a_hidden_daemon_when_another_process_cleans_up(tmp_path, 
     with ChildProcess(command.argv, env=command.env, cwd=tmp_path, stdin=pipe) as process:
         assert process.exit_code() == 0
 
-        strays.end_of_worktree(tmp_path)
+        strays.end_of_worktree(tmp_path, real_runtime())
 
         assert is_unlocked(tmp_path / "lock")
 

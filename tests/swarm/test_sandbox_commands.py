@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.check import Checker
@@ -144,7 +145,7 @@ def test_the_sandbox_stays_on_until_it_is_turned_off(
         output = cli.run(*LAND, *land, "--check", touch)
         assert (choice.STAYS_ON in output, marker.exists()) == (not land, bool(land))
     assert project.git("show", "main:file").split() == ["a", "b"]
-    assert choice.last_used(Repository(project.path).clone.state) is None
+    assert choice.last_used(Repository(project.path, real_runtime()).clone.state) is None
 
 
 @pytest.mark.parametrize("is_available", [True, False])
@@ -153,7 +154,7 @@ def test_teardown_stays_in_the_sandbox_of_its_worktree(
 ) -> None:
     """This holds even if `swarm.toml` has turned the sandbox off since."""
     marker = tmp_path / "marker"
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     Workspaces.open(repository, config.Workspace(), config.Sandbox(**BUBBLEWRAP), print).prepare(worktree)
     teardown = f"touch {marker}; exit 7"
@@ -173,7 +174,7 @@ def test_private_homes_follow_the_settings(
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".npmrc").write_text("registry")
     check = "test ! -e ~/old && test ! -e $TMPDIR/old && touch ~/old $TMPDIR/old"
-    repository = Repository(project.path, config.Landing(check=check))
+    repository = Repository(project.path, real_runtime(), config.Landing(check=check))
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
     for read in ((), ("~/.npmrc",)):
         workspaces = Workspaces.open(repository, config.Workspace(), config.Sandbox(read=read), print)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.sandbox import policy, toolchains, variables
@@ -17,7 +18,7 @@ from tessera.swarm.workspace.workspaces import Workspaces
 
 
 def prepared(project, sandbox=None, **settings):
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     opened = Sandbox.open(config.Sandbox(backend="bubblewrap", **(sandbox or {})), print)
     workspaces = Workspaces(repository, config.Workspace(**settings), print, opened)
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]

@@ -18,6 +18,7 @@ import pytest
 import trustme
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config, hosts
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.hosts import AllowList, Endpoint
@@ -307,7 +308,7 @@ def test_the_users_own_proxy_carries_allowed_requests(stack, listen, scheme, tmp
 
 
 def workspaces_with(project, network, say=print, **settings):
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     sandbox = Sandbox.open(config.Sandbox(backend="bubblewrap", network=network), say)
     worktrees = [repository.worktrees.begin(name, 1, repository.local_target())[0] for name in "ab"]
     return Workspaces(repository, config.Workspace(**settings), say, sandbox), *worktrees
@@ -363,7 +364,9 @@ def test_a_worktree_has_its_own_network(project, listen, stack, monkeypatch):
     assert f"cannot forward 127.0.0.1:{unlisted.port} into the sandbox" in clash.output
 
     workspaces.release(first)
-    Workspaces(Repository(project.path), config.Workspace(), print).remove(second, "By another worker")
+    Workspaces(Repository(project.path, real_runtime()), config.Workspace(), print).remove(
+        second, "By another worker"
+    )
     assert fetch(first) == ["hello", "-", "-", "hello", "-"]
     workspaces.release(first)
     until(lambda: held() == before)

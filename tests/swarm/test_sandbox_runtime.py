@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.init import sandbox as init
@@ -92,7 +93,7 @@ def test_a_missing_or_unsupported_version_is_refused(sandbox_exec, work, monkeyp
 def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec, project, monkeypatch):
     monkeypatch.setattr(probes, "problem", lambda _: None)
     assert init.plan(None, ()).backend == "sandbox-runtime"
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     workspaces = Workspaces(repository, config.Workspace(), print, Sandbox.open(config.Sandbox(), print))
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
 

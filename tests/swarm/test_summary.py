@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 import tessera
+from tessera.core.runtime import real_runtime
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.git.repository import Repository
@@ -145,7 +146,7 @@ def test_many_tasks(store: tessera.Tessera) -> None:
 
 
 def test_a_branch_that_another_machine_squashed_is_deleted(project: Project) -> None:
-    scenario, repository = Scenario(project.store), Repository(project.path)
+    scenario, repository = Scenario(project.store), Repository(project.path, real_runtime())
     for attempt in (1, 2):
         commit = project.git("commit-tree", "-p", "main", "-m", f"Attempt {attempt}", "main^{tree}")
         project.git("branch", f"tessera/a/{attempt}", commit)

@@ -20,6 +20,7 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS
+from tessera.core.runtime import real_runtime
 from tessera.core.supervised_process import Part
 from tessera.service import lifecycle
 from tessera.swarm import config
@@ -285,7 +286,7 @@ def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: Wor
     keys = []
     for days in (0, 6, 2):
         world.pass_seconds(days * DAY_SECONDS)
-        web_ui_key.renew(store, checkout, world.runtime().now_us())
+        web_ui_key.renew(store, checkout, world.runtime())
         keys.append(file.read_text())
     assert keys[0] == keys[1] != keys[2]
     assert [store.as_key(key).queues() for key in keys] == [[]] * 3
@@ -294,10 +295,10 @@ def test_the_key_is_renewed(project: Project, store: tessera.Tessera, world: Wor
 
     file.resolve().with_suffix(".expires").rename(file.with_suffix(".expires"))
     file.resolve().replace(file)  # as an earlier release left them
-    assert not web_ui_key.renew(store, checkout, world.runtime().now_us())
+    assert not web_ui_key.renew(store, checkout, world.runtime())
     assert (file.is_symlink(), file.read_text()) == (True, keys[2])
     web_ui_key.revoke_all(store, checkout)
-    assert web_ui_key.renew(store, checkout, world.runtime().now_us())
+    assert web_ui_key.renew(store, checkout, world.runtime())
 
 
 @pytest.mark.parametrize(
@@ -367,7 +368,7 @@ def test_undo(project: Project, cli: InProcess, tmp_path: Path) -> None:
     project.write_config(workspace=workspace, landing={"push": str(tmp_path / "remote.git")})
     cli.run("up", "--drain")
     assert before != snapshot()
-    repository, state = Repository(project.path), project.state
+    repository, state = Repository(project.path, real_runtime()), project.state
     worktree, _ = repository.worktrees.begin("half", 1, repository.local_target())
     Workspaces(repository, config.Workspace(**workspace), print).prepare(worktree)
     (worktree.path / "half.txt").write_text("Half of it\n")
@@ -392,7 +393,7 @@ def test_leftovers(project: Project) -> None:
 
     The worktrees of waiting and unknown tasks stay. A branch name that is taken is skipped.
     """
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     main = repository.local_target()
     project.git("branch", "tessera/waits/1")
     for name in ("waits", "is:over"):

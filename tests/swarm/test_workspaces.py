@@ -17,6 +17,7 @@ import pytest
 
 import tessera
 from tessera.core.child_process import ChildProcess
+from tessera.core.runtime import real_runtime
 from tessera.swarm import blockers
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
@@ -41,7 +42,7 @@ class WorktreeFactory:
 
     def __init__(self, project: Project) -> None:
         self.project = project
-        self.repository = Repository(project.path)
+        self.repository = Repository(project.path, real_runtime())
         self.log = project.path.parent / "log"
         self.log.touch()
         self.warnings: list[str] = []
@@ -78,7 +79,8 @@ class WorktreeFactory:
         script = (
             "import msgspec, pathlib, sys\n"
             "from tessera.swarm.workspace.workspaces import Repository, Workspace, Workspaces\n"
-            "repository = Repository(pathlib.Path.cwd())\n"
+            "from tessera.core.runtime import real_runtime\n"
+            "repository = Repository(pathlib.Path.cwd(), real_runtime())\n"
             "workspaces = Workspaces(repository, msgspec.json.decode(sys.argv[1], type=Workspace), print)\n"
             "workspaces.prepare(repository.worktrees.find(sys.argv[2]))"
         )
@@ -227,11 +229,11 @@ def test_setup_runs_again_when_its_servers_have_stopped(trees: WorktreeFactory) 
     assert trees.prepare_in_another_process(worktree) == 0
     (daemon, background), block = trees.logged(), ports_of(trees, worktree)
     until(lambda: not is_running(background))
-    assert strays.end_of_dead_owners(trees.repository.clone.state) == 1
+    assert strays.end_of_dead_owners(trees.repository.clone.state, real_runtime()) == 1
     assert not is_running(daemon)
     trees.workspaces.prepare(worktree)
     daemon, background = trees.logged()
-    assert strays.end_of_dead_owners(trees.repository.clone.state) == 0
+    assert strays.end_of_dead_owners(trees.repository.clone.state, real_runtime()) == 0
     os.kill(int(daemon), signal.SIGKILL)
     until(lambda: not is_running(daemon))
     trees.workspaces.prepare(worktree)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.core.runtime import real_runtime
 from tessera.core.worktree_owner import git_directory_of_owner
 from tessera.swarm import config
 from tessera.swarm.git import state_directory
@@ -38,7 +39,7 @@ def run(repository, command, **sandbox):
 @pytest.mark.parametrize("backend", ["bubblewrap", "landlock", None])
 def test_the_real_path_is_visible_and_private(project, home, backend):
     """A sandbox that may read the home directory still cannot read other worktrees."""
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     other = repository.worktrees.add("other", repository.local_target())
     command = f"git status -s; pwd -P; cat {other.path}/README > /dev/null 2>&1"
     result = run(repository, command, enabled=bool(backend), backend=backend or "auto", read=("~",))
@@ -64,14 +65,14 @@ def test_an_unsafe_place_is_not_used(project, cli, home, tmp_path, unsafe):
 
 def test_worktrees_of_earlier_releases_keep_their_paths(project, home):
     """So does a conversation that continues after a review. The check moves immediately."""
-    earlier = Repository(project.path)
+    earlier = Repository(project.path, real_runtime())
     earlier.clone.areas = [earlier.clone.state]
     commit = earlier.local_target()
     earlier.worktrees.add("landing", commit)
     path = earlier.worktrees.begin("a", 1, commit)[0].path
     (path / "half").touch()
 
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     workspaces = Workspaces(repository, config.Workspace(), print)
     workspaces.remove(repository.worktrees.find("a+1"), "Work")
     assert project.holds("tessera/a/1:half")
@@ -81,7 +82,7 @@ def test_worktrees_of_earlier_releases_keep_their_paths(project, home):
 
 
 def test_the_user_may_delete_the_worktrees(project, home):
-    repository = Repository(project.path)
+    repository = Repository(project.path, real_runtime())
     repository.worktrees.add("landing", repository.local_target())
     repository.worktrees.begin("a", 1, repository.local_target())
     shutil.rmtree(home / "tessera-worktrees")
@@ -97,5 +98,10 @@ def test_sockets_fit_in_the_temporary_directory(project, tmp_path, monkeypatch, 
     monkeypatch.setattr(tempfile, "tempdir", tempfile.mkdtemp("long" * 20, dir=tmp_path))
     code = "import os, socket; socket.socket(socket.AF_UNIX).bind(os.environ['TMPDIR'] + '/' + 'x' * 50)"
     with tempfile.TemporaryDirectory(dir=Path("/var/tmp")) as exposed:
-        result = run(Repository(project.path), [sys.executable, "-c", code], backend=backend, read=(exposed,))
+        result = run(
+            Repository(project.path, real_runtime()),
+            [sys.executable, "-c", code],
+            backend=backend,
+            read=(exposed,),
+        )
     assert result.ok, result.output

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidState
-from tessera.core.runtime import real_runtime
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
@@ -95,4 +94,4 @@ def _save_worktree(repository: Repository, saved: checkpoint.Checkpoint, seconds
             return
         if not remaining:
             repository.worktrees.save(worktree, "Unfinished work before a take-over")
-        real_runtime().sleep(POLL_SECONDS)
+        repository.runtime.sleep(POLL_SECONDS)

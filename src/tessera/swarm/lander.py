@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.queue.models import Lease
 from tessera.swarm.attestation.attester import Attester
@@ -38,7 +38,9 @@ RECONCILE_US: Final = 30 * SECOND_US
 
 
 @contextmanager
-def polling(spec: WorkerSpec, store: Tessera, say: Callable[[str], object]) -> Iterator[Forge | None]:
+def polling(
+    spec: WorkerSpec, store: Tessera, say: Callable[[str], object], runtime: Runtime
+) -> Iterator[Forge | None]:
     """Context manager that polls the forge for issues and pull request updates in the background.
 
     Yield the forge client, or None if `spec` uses neither issues nor pull requests.
@@ -50,8 +52,8 @@ def polling(spec: WorkerSpec, store: Tessera, say: Callable[[str], object]) -> I
     from tessera.swarm.forges.connect import open_forge
 
     with (
-        closing(open_forge(spec.forge, os.environ)) as forge,
-        poller.running(forge, store, spec, say, real_runtime()),
+        closing(open_forge(spec.forge, os.environ, runtime)) as forge,
+        poller.running(forge, store, spec, say, runtime),
     ):
         yield forge
 
@@ -60,6 +62,7 @@ def create_worker(
     spec: WorkerSpec,
     store: Tessera,
     say: Callable[[str], object],
+    runtime: Runtime,
     listener: Listener | None = None,
     once: bool = False,
     *,
@@ -71,7 +74,7 @@ def create_worker(
     Set `once` if the worker will merge only one branch, so that it does not wait for a batch to fill. `forge`
     is required if `spec` uses pull requests.
     """
-    repository, runtime = Repository(Path(spec.repository), spec.landing, say, spec.forge), real_runtime()
+    repository = Repository(Path(spec.repository), runtime, spec.landing, say, spec.forge)
     if not spec.is_supervised:  # `tessera up` has created it, so it can only be missing on purpose
         repository.create_target()
     batch_size = 1 if once else spec.landing.batch
@@ -101,12 +104,13 @@ def create_worker(
         listener=listener,
         wait_seconds=0,  # a waiting claim could succeed while another lander is at work
         poll_seconds=POLL_SECONDS,
+        runtime=runtime,
     )
 
     @worker.handles()
     def land(lease: Lease, context: Context) -> Any:
         turns.claimed()
-        with recording.attempt(context, known_secrets.of_worker(spec)):
+        with recording.attempt(context, known_secrets.of_worker(spec, runtime)):
             if lease.kind == CHECK_KIND:
                 return called_checks.run(repository, checker, context, say)
             has_reviewer = spec.review.program or spec.review.command

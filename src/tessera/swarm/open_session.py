@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.runtime import Runtime
 from tessera.core.worktree_owner import git_directory_of_owner
 from tessera.swarm import config
 from tessera.swarm.git import state_directory
@@ -59,7 +60,7 @@ def root_of(directory: Path) -> Path | None:
     return None
 
 
-def open_session(store: Tessera, root: Path | None, name: str) -> None:
+def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime) -> None:
     """Attach this terminal to an agent until the user exits.
 
     `name` is a live session (an interactive agent in tmux) or a task id. For a task, a copy of its
@@ -84,7 +85,7 @@ def open_session(store: Tessera, root: Path | None, name: str) -> None:
             " supported. Tessera can reopen conversations of Claude Code, Codex and OpenCode. Agents that"
             " use `live` or `command` in swarm.toml are not supported"
         )
-    repository = Repository(root, say=_say)
+    repository = Repository(root, runtime, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)
     with _worktree_of(name, saved.worktree, repository) as worktree:
         argv = [program.name, *program.fork_arguments, saved.session]

@@ -96,7 +96,7 @@ def running(
     queue = queue_for(spec.queues)
     with suppress(Forbidden, ScopeDenied):
         store.define_queue(queue, heartbeat_seconds=10, miss_limit=6, backoff_cap_seconds=30, max_attempts=20)
-    worker = Worker(queue, store, name=spec.name, wait_seconds=0, poll_seconds=SOON_SECONDS)
+    worker = Worker(queue, store, name=spec.name, wait_seconds=0, poll_seconds=SOON_SECONDS, runtime=runtime)
 
     async def offer() -> float:
         task = {"queue": queue, "kind": KIND, "brief": {}, "title": f"Watch {forge.repository}"}
@@ -106,7 +106,7 @@ def running(
     @worker.handles()
     def poll(_: Lease, context: Context) -> dict[str, Any]:
         # A released task would look like work that nobody takes.
-        with suppress(Stopped), recording.attempt(context, known_secrets.of_worker(spec)):
+        with suppress(Stopped), recording.attempt(context, known_secrets.of_worker(spec, runtime)):
             _Poller(forge, spec, context, say, runtime).run()
         return {}
 

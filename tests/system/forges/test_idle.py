@@ -64,9 +64,11 @@ def test_idle_hour(make_team: Callable[..., GitHubTeam], project: Project) -> No
         mock.patch.object(turns.Turns, "may_claim", return_value=0),  # it would wait in real time
         tessera.open(project.env["TESSERA_STORE"], runtime=store_clock) as store,
         closing(open_forge(settings, team.env, clock)) as forge,
-        agent_worker(agents_spec, store, {}, messages.append, Reporter(), breaker=None) as author,
+        agent_worker(
+            agents_spec, store, {}, messages.append, real_runtime(), Reporter(), breaker=None
+        ) as author,
     ):
-        merger = lander.create_worker(spec, store, messages.append, once=True, forge=forge)
+        merger = lander.create_worker(spec, store, messages.append, real_runtime(), once=True, forge=forge)
         mirror = Mirror(forge, store, spec, messages.append, clock)
 
         def run_due(worker: Worker, queue: str) -> None:

@@ -29,6 +29,7 @@ def demo(directory: Path | None, auto: bool, fast: bool) -> None:
       tessera demo --auto --fast /tmp/demo
     """
     from tessera.cli.workers import demo_console
+    from tessera.core.runtime import real_runtime
 
-    if not demo_console.run(directory, auto=auto, fast=fast):
+    if not demo_console.run(directory, real_runtime(), auto=auto, fast=fast):
         raise click.exceptions.Exit(1)

@@ -24,7 +24,7 @@ from tessera.cli.review import lookup, views
 from tessera.core import service_address
 from tessera.core.child_process import ChildProcess
 from tessera.core.errors import InvalidState, NotFound, TesseraError
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.demo import agent, scratch
 from tessera.library import Tessera
 from tessera.queue.models import Question
@@ -60,7 +60,7 @@ To run real agents (Claude Code, Codex or opencode) in your own repository:
   {tessera} up tasks.md"""
 
 
-def run(directory: Path | None, *, auto: bool, fast: bool) -> bool:
+def run(directory: Path | None, runtime: Runtime, *, auto: bool, fast: bool) -> bool:
     """Run the demo. Return True if every task's branch was merged and the project's tests pass."""
     is_paced = sys.stdout.isatty() and not fast
     is_interactive = sys.stdout.isatty() and sys.stdin.isatty() and not auto
@@ -75,7 +75,7 @@ def run(directory: Path | None, *, auto: bool, fast: bool) -> bool:
         ):
             console = Console(place, up, log, signals, is_interactive=is_interactive, is_paced=is_paced)
             try:
-                has_landed = console.follow()
+                has_landed = console.follow(runtime)
             finally:
                 up.signal(signal.SIGTERM, group=False)
                 up.wait(2 * STOP_SECONDS)
@@ -108,7 +108,7 @@ class Console:
         self._partial_line = ""
         self._has_invited = False
 
-    def follow(self) -> bool:
+    def follow(self, runtime: Runtime) -> bool:
         """Show output and handle questions until the agents finish or the demo is stopped.
 
         Return True if every task's branch was merged.
@@ -119,7 +119,7 @@ class Console:
             if not self._continues():
                 return False
         with options.opened(url, None, makes=False) as store:
-            drain = Drain(store, [DEFAULT_QUEUE], real_runtime())
+            drain = Drain(store, [DEFAULT_QUEUE], runtime)
             while self._continues() and not (drain.is_empty() or drain.is_stuck()):
                 self.show_output()
                 if service_address.find(url):

@@ -14,6 +14,7 @@ from tessera.agent_programs import TESTED
 from tessera.core.errors import InvalidRequest
 
 if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
     from tessera.swarm.config import Forge, Swarm
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.init.detection import Detected
@@ -87,12 +88,14 @@ def init(
       tessera init
       tessera init --agent claude --count 4 --check "make test"
     """
+    from tessera.core.runtime import real_runtime
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.remote import is_configured
     from tessera.swarm.init import detection, sandbox, template
 
-    checkout = Checkout(Path.cwd(), create_first_commit=not print_only)
+    runtime = real_runtime()
+    checkout = Checkout(Path.cwd(), runtime, create_first_commit=not print_only)
     path = checkout.root / config.FILE
     if path.exists() and not print_only:
         raise InvalidRequest(
@@ -125,7 +128,7 @@ def init(
         click.echo(text, nl=False)
     else:
         path.write_text(text, encoding="utf-8")
-        click.echo("\n".join([f"Created {path}", *_summary(swarm, detected, plan)]))
+        click.echo("\n".join([f"Created {path}", *_summary(swarm, detected, plan, runtime)]))
         if gaps := detected.not_covered(swarm.landing.check):
             click.echo(
                 "\n  ".join(["The check may not cover these. Add those that matter to `check`:", *gaps])
@@ -163,11 +166,11 @@ def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge 
     )
 
 
-def _token_note(forge: Forge) -> str:
+def _token_note(forge: Forge, runtime: Runtime) -> str:
     from tessera.swarm.forges import tokens
 
     try:
-        return f"from {tokens.find(forge, os.environ).source}"
+        return f"from {tokens.find(forge, os.environ, runtime).source}"
     except InvalidRequest as error:
         return error.detail
 
@@ -198,7 +201,7 @@ def _with_models(programs: Sequence[str], models: Sequence[str]) -> dict[str, st
     return selected
 
 
-def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan) -> Iterator[str]:
+def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan, runtime: Runtime) -> Iterator[str]:
     """Yield one line for each important setting."""
     rows = {
         "detected": ", ".join(f"{tool.name} ({tool.manifest})" for tool in detected.toolchains),
@@ -209,7 +212,7 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan) -> Iterator[st
         "copy": ", ".join(pattern.removeprefix("/") for pattern in swarm.workspace.copy),
         "check": swarm.landing.check,
         "forge": f"{swarm.forge.url} ({swarm.forge.kind})" if swarm.forge else None,
-        "token": _token_note(swarm.forge) if swarm.forge else None,
+        "token": _token_note(swarm.forge, runtime) if swarm.forge else None,
     }
     return (f"  {name + ':':10}{value}" for name, value in rows.items() if value)
 

@@ -13,6 +13,7 @@ import click
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
     from tessera.swarm.config import Agents, Swarm
     from tessera.swarm.workspace.workspaces import Workspaces
 
@@ -72,6 +73,7 @@ def plan(
       tessera plan --from docs/design.md
     """
     from tessera.core.errors import InvalidRequest
+    from tessera.core.runtime import real_runtime
     from tessera.plans import reading
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
@@ -95,7 +97,10 @@ def plan(
     file = checkout.root / config.FILE
     has_config = agent is None or file.exists()
     swarm = config.read(file) if has_config else config.Swarm((config.Agents(program=agent),))
-    block, workspaces = _block(swarm, agent, overrides), _workspaces(checkout.root, swarm, url)
+    block, workspaces = (
+        _block(swarm, agent, overrides),
+        _workspaces(checkout.root, swarm, url, real_runtime()),
+    )
     into = swarm.landing.into
     commit = (into and checkout.git.resolve(f"refs/heads/{into}")) or checkout.commit_of("HEAD")
     say(f"planning with {choices_of(block)[0]}, from the files of commit {commit[:8]}")
@@ -129,7 +134,7 @@ def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents
     return replace(block, **{name: value for name, value in overrides.items() if value is not None})
 
 
-def _workspaces(root: Path, swarm: Swarm, store: str) -> Workspaces:
+def _workspaces(root: Path, swarm: Swarm, store: str, runtime: Runtime) -> Workspaces:
     """Return the worktree manager that gives the planning agent its temporary worktree.
 
     It uses the sandbox and environment variables from `swarm.toml`. The setup command is skipped, because the
@@ -141,7 +146,7 @@ def _workspaces(root: Path, swarm: Swarm, store: str) -> Workspaces:
     from tessera.swarm.workspace.workspaces import Workspaces
 
     settings = Workspace(env=swarm.workspace.env, caches=swarm.workspace.caches, ports=swarm.workspace.ports)
-    workspaces = Workspaces.open(Repository(root, swarm.landing, say), settings, swarm.sandbox, say)
+    workspaces = Workspaces.open(Repository(root, runtime, swarm.landing, say), settings, swarm.sandbox, say)
     if workspaces.sandbox is not None and os.path.isfile(store):
         workspaces.sandbox.hide(Path(os.path.realpath(store) + suffix) for suffix in ("", "-wal", "-shm"))
     return workspaces

@@ -16,6 +16,7 @@ from click.core import ParameterSource
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
     from tessera.durable import App
     from tessera.durable.dry_run import Problem
     from tessera.library import Tessera
@@ -60,6 +61,7 @@ def replay(
       tessera replay pipeline:app --json
     """
     from tessera.cli.workers.app_loading import load_app
+    from tessera.core.runtime import real_runtime
 
     ctx = click.get_current_context()
     is_given = ctx.get_parameter_source("url") is ParameterSource.COMMANDLINE or ctx.find_root().params.get(
@@ -70,7 +72,8 @@ def replay(
     with redirect_stdout(sys.stderr):  # the app may print
         app = load_app(address)
         where, key = (url, None) if is_given else (app._connection.given, app._connection.key)
-        with _read_only(where, options.read_key(key_file) if key_file else key) as store, app.using(store):
+        key = options.read_key(key_file) if key_file else key
+        with _read_only(where, key, real_runtime()) as store, app.using(store):
             total, problems = _check(app, queues, timeout)
     if options.wants_json():
         emit({"tasks": total, "problems": problems})
@@ -81,9 +84,8 @@ def replay(
 
 
 @contextmanager
-def _read_only(where: Any, key: str | None) -> Iterator[Tessera]:
+def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tessera]:
     from tessera.app import existing, open
-    from tessera.core.runtime import real_runtime
     from tessera.core.store_urls import is_d1, is_service, resolve_store_url
     from tessera.durable.dry_run import ReadOnlyTransport
     from tessera.library import Tessera
@@ -101,7 +103,7 @@ def _read_only(where: Any, key: str | None) -> Iterator[Tessera]:
         return
     if not is_service(url := resolve_store_url(where)):
         existing(url)
-    with open(url, key=key, runtime=replace(real_runtime(), reach=refuse_upgrade)) as store:
+    with open(url, key=key, runtime=replace(runtime, reach=refuse_upgrade)) as store:
         yield Tessera(ReadOnlyTransport(store.door))
 
 

@@ -84,13 +84,16 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
       tessera take-over do-3f9c2a61b07e
       tessera take-over do-3f9c2a61b07e --done
     """
+    from tessera.core.runtime import real_runtime
     from tessera.swarm import config, intervention
     from tessera.swarm.git.repository import Repository
     from tessera.swarm.open_session import root_of
 
     name, current, root = person(), Round.newest(store, task_id), root_of(Path.cwd()) or Path.cwd()
     file = root / config.FILE
-    repository = Repository(root, config.read(file).landing if file.exists() else None, click.echo)
+    repository = Repository(
+        root, real_runtime(), config.read(file).landing if file.exists() else None, click.echo
+    )
     if done:
         branch = intervention.hand_back(current, repository, name)
         click.echo(f"Returned {branch} to the merge queue. If no agents are running: tessera up")

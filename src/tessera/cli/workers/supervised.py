@@ -17,7 +17,7 @@ from typing import Final
 from prometheus_client import REGISTRY, write_to_textfile
 
 from tessera.cli.main import main
-from tessera.core import runtime
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.worker import metrics
 
 ENDED: Final = 110
@@ -25,20 +25,20 @@ FAILED: Final = {111: 1, 112: 2}  # with the command's exit codes
 FROZEN_SECONDS_MAX: Final = 120  # for which C code may keep every other thread from running
 
 
-def _report(file: str, has_metrics: bool) -> None:
+def _report(file: str, has_metrics: bool, runtime: Runtime) -> None:
     while True:
         faulthandler.dump_traceback_later(FROZEN_SECONDS_MAX, exit=True, file=2)  # works without the GIL
         if has_metrics:
             with suppress(Exception):  # such as a full disk, or an error in the application's collector
                 write_to_textfile(file, REGISTRY)
-        runtime.real_runtime().sleep(1)
+        runtime.sleep(1)
 
 
 def _run(file: str, *arguments: str) -> None:
     faulthandler.enable()
     if has_metrics := bool(os.environ.pop("TESSERA_METRICS_PORT", "")):
         metrics.collect()
-    threading.Thread(target=_report, args=(file, has_metrics), daemon=True).start()
+    threading.Thread(target=_report, args=(file, has_metrics, real_runtime()), daemon=True).start()
     try:
         main(arguments, prog_name="tessera", obj=Path(file).name)
     except SystemExit as ending:

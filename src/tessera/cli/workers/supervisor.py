@@ -11,8 +11,9 @@ from typing import Final
 from prometheus_client import CollectorRegistry, Counter, Metric, parser
 
 from tessera.cli.workers import supervised
-from tessera.core import runtime, settings, temporary_directories
+from tessera.core import settings, temporary_directories
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.core.supervised_process import FINISH, Part
 from tessera.worker import metrics, program, reports, shutdown
 
@@ -24,9 +25,9 @@ SILENT_SECONDS_MAX: Final = 30  # a process whose metrics are older than this co
 class Supervisor:
     """Runs worker processes, each of which keeps its metrics in a file for the supervisor to serve."""
 
-    def __init__(self, count: int, grace: float | None, stdin: bytes) -> None:
+    def __init__(self, count: int, grace: float | None, stdin: bytes, runtime: Runtime) -> None:
         """Prepare `count` processes, which are killed if they outlast the `grace` period by too much."""
-        self._runtime, self._kill_at_us = runtime.real_runtime(), 0.0
+        self._runtime, self._kill_at_us = runtime, 0.0
         self._stop_seconds = (shutdown.APP_GRACE_SECONDS if grace is None else grace) + shutdown.KILL_SECONDS
         self._directory = temporary_directories.TemporaryDirectory(program.SCRATCH_PREFIX)
         self._parts = {

@@ -104,7 +104,8 @@ def up(
             validation.require_agents_for(previewed.tasks, settings)
         previewed.preview(url, _service_key(url, key_file), advice)
         return
-    checkout = Checkout(Path.cwd())
+    runtime = real_runtime()
+    checkout = Checkout(Path.cwd(), runtime)
     swarm = config.read(checkout.root / config.FILE)
     plan = None if tasks is None else read_plan(tasks, swarm.queues[0], checkout=checkout)
     listed = plan.tasks if plan else []
@@ -123,14 +124,14 @@ def up(
         click.echo(text, nl=False)
         return
     Sandbox.open(swarm.sandbox, say)  # fails before anything is installed or created
-    validation.require_forge(swarm, checkout, env, say)
+    validation.require_forge(swarm, checkout, env, say, runtime)
     validation.require_programs(swarm, say)
     with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):
         checkout.ignore_store(env["TESSERA_STORE"])
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
-        repository = Repository(checkout.root, swarm.landing, say, swarm.forge)
+        repository = Repository(checkout, runtime, swarm.landing, say, swarm.forge)
         with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
-            running = RunningSwarm(swarm, repository, store, env, advice, say, real_runtime(), workers)
+            running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers)
             if plan is not None:
                 plan.store(store, advice, say)
             succeeded = running.run(signals, {task.task_id for task in listed}, drain=drain)
@@ -214,6 +215,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from contextlib import suppress
 
     from tessera.core.errors import TesseraError
+    from tessera.core.runtime import real_runtime
     from tessera.core.supervised_process import FINISH
     from tessera.swarm import config
     from tessera.swarm.dependencies import task_status
@@ -222,7 +224,8 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.swarm.supervisor.undo import clear
     from tessera.worker.command_handler import store_environment
 
-    checkout = Checkout(Path.cwd())
+    runtime = real_runtime()
+    checkout = Checkout(Path.cwd(), runtime)
     control, key = checkout.root / CONTROL_DIRECTORY, _service_key(url, key_file)
     if finish:
         click.echo("waiting for running tasks: `tessera top` shows them, and `tessera down` stops them now")
@@ -243,7 +246,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     if web_ui_key.exists(checkout):
         with options.opened(url, key, makes=False) as store:
             web_ui_key.revoke_all(store, checkout)
-    clear(checkout, workspace, store_environment(url, None)["TESSERA_STORE"], tasks, click.echo)
+    clear(checkout, workspace, store_environment(url, None)["TESSERA_STORE"], tasks, click.echo, runtime)
 
 
 @click.command()
@@ -266,6 +269,7 @@ def open(store: Tessera, name: str) -> None:
       tessera open claude-1
       tessera open do-3f9c2a61b07e
     """
+    from tessera.core.runtime import real_runtime
     from tessera.swarm.open_session import open_session, root_of
 
-    open_session(store, root_of(Path.cwd()), name)
+    open_session(store, root_of(Path.cwd()), name, real_runtime())

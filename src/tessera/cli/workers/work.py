@@ -18,6 +18,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.runtime import real_runtime
 
 if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
     from tessera.library import Tessera
 
 
@@ -63,7 +64,7 @@ def _or_app(body: options.Body) -> options.Body:
             ctx.call_on_close(lambda: signal.signal(signal.SIGTERM, previous))
         if processes and not ctx.obj:
             ctx.with_resource(monitoring.log_to_stderr())
-            ctx.exit(_supervise(processes, params))
+            ctx.exit(_supervise(processes, params, real_runtime()))
         if _is_app(params):
             from tessera.cli.workers.app_worker import work_on_app
 
@@ -81,13 +82,13 @@ def _or_app(body: options.Body) -> options.Body:
     return command
 
 
-def _supervise(processes: int, params: dict[str, Any]) -> int:
+def _supervise(processes: int, params: dict[str, Any], runtime: Runtime) -> int:
     from tessera.cli.workers.supervisor import Supervisor
 
     if params["once"] or params["live"]:
         raise click.UsageError("--processes cannot be used with --once or --live")
     stdin = sys.stdin.buffer.read() if params["key_file"] == "-" else b""
-    return Supervisor(processes, params["grace"], stdin).run(drain=params["drain"])
+    return Supervisor(processes, params["grace"], stdin, runtime).run(drain=params["drain"])
 
 
 def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, ...]) -> tuple[str, ...]:
@@ -327,7 +328,7 @@ def work(
             poll_seconds=poll_seconds,
         )
         with agent_worker(
-            spec, store, env, log.warning, reporter, kinds=kinds, breaker=breaker, drain=drain
+            spec, store, env, log.warning, real_runtime(), reporter, kinds=kinds, breaker=breaker, drain=drain
         ) as runner:
             run_worker(runner, shutdown, once=once, drain=drain)
     if reporter.result_lost:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.runtime import Runtime
 from tessera.swarm import config
 from tessera.swarm.forges import tokens
 from tessera.swarm.forges.access import AccessCheck
@@ -16,14 +16,15 @@ from tessera.swarm.forges.github import GitHub
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
 
 
-def open_forge(settings: config.Forge, env: Mapping[str, str], runtime: Runtime | None = None) -> Forge:
+def open_forge(settings: config.Forge, env: Mapping[str, str], runtime: Runtime) -> Forge:
     """Create a forge client without sending a request. Raise `InvalidRequest` if no token is found."""
-    return _connect(settings, env, runtime or real_runtime())[0]
+    return _connect(settings, env, runtime)[0]
 
 
 def check(
     settings: config.Forge,
     env: Mapping[str, str],
+    runtime: Runtime,
     landing: config.Landing | None = None,
     *,
     pushes_with_token: bool = False,
@@ -34,7 +35,7 @@ def check(
 
     An unreachable forge causes only a warning, because the swarm can start and retry later.
     """
-    forge, client = _connect(settings, env, real_runtime())
+    forge, client = _connect(settings, env, runtime)
     access = AccessCheck(forge, client, settings)
     with closing(forge):
         try:
@@ -51,6 +52,6 @@ def check(
 
 
 def _connect(settings: config.Forge, env: Mapping[str, str], runtime: Runtime) -> tuple[Forge, Client]:
-    client = Client(settings.address, tokens.find(settings, env), runtime)
+    client = Client(settings.address, tokens.find(settings, env, runtime), runtime)
     adapter = GitHub if settings.address.is_github else Gitea
     return adapter(client, settings, runtime), client

@@ -11,7 +11,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.core.secret_variables import in_variables
 from tessera.swarm import config
 from tessera.swarm.forge_address import Address
@@ -50,14 +50,15 @@ class Token:
 class _CommandToken(Token):
     """A token that `token_command` prints. Threads that need a new one share one run of the command."""
 
-    def __init__(self, command: str, env: Mapping[str, str]) -> None:
+    def __init__(self, command: str, env: Mapping[str, str], runtime: Runtime) -> None:
+        self._runtime = runtime
         self._command, self._env, self._lock = command, dict(env), threading.RLock()
         super().__init__(self._run(), "`token_command`")
 
     @property
     def value(self) -> str:
         with self._lock:
-            if real_runtime().elapsed_us() - self._printed_us >= RENEWAL_US:
+            if self._runtime.elapsed_us() - self._printed_us >= RENEWAL_US:
                 self.recent.append(self._run())
             return self.recent[-1]
 
@@ -75,11 +76,11 @@ class _CommandToken(Token):
                 f"`token_command` under [forge] failed: it must print only the token, and exit with code 0"
                 f" within {HELPER_SECONDS:g} seconds. To see the cause, run it in the directory /"
             )
-        self._printed_us = real_runtime().elapsed_us()
+        self._printed_us = self._runtime.elapsed_us()
         return value
 
 
-_by_command: Final[dict[str, Token]] = {}  # shared by this process's API client, git and redaction
+_by_command: Final[dict[tuple[str, Runtime], Token]] = {}  # shared by the API client, git and redaction
 
 
 def variables(settings: config.Forge) -> tuple[str, ...]:
@@ -110,14 +111,15 @@ def removed(
     }
 
 
-def find(settings: config.Forge, env: Mapping[str, str]) -> Token:
+def find(settings: config.Forge, env: Mapping[str, str], runtime: Runtime) -> Token:
     """Get the forge's token from `token_command`, the environment, saved logins or git's credential helper.
 
     Raise `InvalidRequest` if there is no usable token.
     """
     if command := settings.token_command:
         try:
-            return _by_command.get(command) or _by_command.setdefault(command, _CommandToken(command, env))
+            key = command, runtime
+            return _by_command.get(key) or _by_command.setdefault(key, _CommandToken(command, env, runtime))
         except ForgeUnavailable as error:
             raise InvalidRequest(str(error)) from None
     address = settings.address

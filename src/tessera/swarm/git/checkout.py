@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
 from tessera.swarm.git import stale_locks
 from tessera.swarm.git.command import Git, GitError, environment
 
@@ -30,15 +31,17 @@ _OWN_LOCKS: Final = (
 class Checkout:
     """The user's git checkout: its location, branches and linked worktrees."""
 
-    def __init__(self, directory: Path, *, create_first_commit: bool = False) -> None:
-        """Find the checkout that contains `directory`.
+    def __init__(
+        self, directory: Path, runtime: Runtime | None = None, *, create_first_commit: bool = False
+    ) -> None:
+        """Find the checkout that contains `directory`. Callers that change it pass their `runtime`.
 
         Raise `InvalidRequest` if git is missing or too old, if `directory` is not in a working tree, or if
         the repository has no commit and `create_first_commit` is false.
         """
         self.root, self.git_dir, self.common_dir = _locate(directory)
         env = environment() | _identity(Git(self.git_dir, self.root))
-        self.git = Git(self.git_dir, self.root, env, self.remove_stale_locks)
+        self.git = Git(self.git_dir, self.root, env, self.remove_stale_locks, runtime=runtime)
         if self.git.resolve("HEAD") is not None:
             return
         if not create_first_commit:
@@ -83,7 +86,8 @@ class Checkout:
         linked = {path: git_dir for git_dir, path in self.linked_worktrees().items()}
         if working_tree.resolve() == self.root:
             return self.git
-        return Git(linked.get(working_tree.resolve(), self.common_dir), working_tree, self.git.env)
+        git_dir = linked.get(working_tree.resolve(), self.common_dir)
+        return Git(git_dir, working_tree, self.git.env, runtime=self.git.runtime)
 
     def linked_worktrees(self) -> dict[Path, Path]:
         """Map the git directory of each linked worktree to the worktree's recorded location."""

@@ -21,6 +21,7 @@ from typing import Final
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
+from tessera.core.runtime import Runtime
 from tessera.swarm.git import settings, stale_locks, state_directory
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES, Checkout
 from tessera.swarm.git.command import Git, GitError
@@ -57,17 +58,23 @@ class Clone:
     """
 
     def __init__(
-        self, checkout: Checkout, say: Callable[[str], object], *, hides_credentials: bool = False
+        self,
+        checkout: Checkout,
+        runtime: Runtime,
+        say: Callable[[str], object],
+        *,
+        hides_credentials: bool = False,
     ) -> None:
         """Open the clone, creating it if necessary.
 
         With `hides_credentials`, the git config that agents inherit from the user excludes credentials.
         """
         self._checkout = checkout
-        self.state = state_directory.ensure(checkout)
+        self.runtime = runtime
+        self.state = state_directory.ensure(checkout, runtime)
         self.areas = state_directory.areas(self.state)
         self.git_dir = self.state / "git"
-        self.git = Git(self.git_dir, None, checkout.git.env, self.remove_stale_locks)
+        self.git = Git(self.git_dir, None, checkout.git.env, self.remove_stale_locks, runtime=runtime)
         self.inherited_config = self.git_dir / (_PUBLIC_CONFIG if hides_credentials else _INHERITED_CONFIG)
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():

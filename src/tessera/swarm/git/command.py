@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.errors import Unavailable
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.swarm.git import ref_files
 
 NETWORK_SECONDS: Final = 600.0  # time limit of a fetch or push
@@ -99,6 +99,7 @@ class Git:
     synchronize: Callable[[], object] = lambda: None  # called before each command, and after changes
     # Given a command's name and `work_tree`, provides the directory that the command uses instead.
     files_for: Callable[[str, Path], AbstractContextManager[Path]] = lambda _, path: nullcontext(path)
+    runtime: Runtime | None = None  # waits for locks; commands that only read need none
 
     def run(
         self,
@@ -138,9 +139,9 @@ class Git:
             error = message.decode(errors="replace")
             if code < 0 or _CHILD_KILLED.search(error):
                 raise GitKilled("git was killed: try again")
-            if attempt == LOCK_TRIES or not _LOCKED.search(error):
+            if attempt == LOCK_TRIES or self.runtime is None or not _LOCKED.search(error):
                 break
-            real_runtime().sleep(LOCK_RETRY_SECONDS)
+            self.runtime.sleep(LOCK_RETRY_SECONDS)
             if attempt > 1:
                 self.on_locked()
         raise GitError(error or f"git {name} exited with code {code}")

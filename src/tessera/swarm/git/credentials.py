@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
 from tessera.swarm.config import FILE, Forge
 from tessera.swarm.forges import tokens
 from tessera.swarm.forges.model import ForgeUnavailable
@@ -30,8 +31,8 @@ _HELPER: Final = f"""!f() {{ printf 'username=x-access-token\\npassword=%s\\n' "
 class Credentials:
     """Runs git commands that connect to a remote."""
 
-    def __init__(self, git: Git, forge: Forge | None) -> None:
-        self._git, self._forge = git, forge
+    def __init__(self, git: Git, forge: Forge | None, runtime: Runtime) -> None:
+        self._git, self._forge, self._runtime = git, forge, runtime
         self._token: tokens.Token | None = None
 
     def run(
@@ -59,7 +60,7 @@ class Credentials:
         return replace(self._git, env=tokens.removed(self._forge, self._git.env, os.environ))
 
     def _run_with_token(self, command: Callable[[Git], object], forge: Forge) -> None:
-        token = self._token = self._token or tokens.find(forge, os.environ)
+        token = self._token = self._token or tokens.find(forge, os.environ, self._runtime)
         address, value = forge.address, token.value
         origin = f"{'https' if address.is_github_cloud else address.scheme}://{address.host}"
         git = replace(self._git, settings=("credential.helper=", f"credential.{origin}.helper={_HELPER}"))

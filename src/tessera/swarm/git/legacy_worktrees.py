@@ -40,7 +40,7 @@ def adopt(checkout: Checkout, clone: Clone, worktrees: Worktrees) -> None:
             if not path.exists() or (recorded != path and _belongs_to(recorded, git_dir)):
                 continue
             if path.name not in (CHECK_WORKTREE, incomplete) and not worktrees.find(path.name):
-                _copy(Git(git_dir, path, checkout.git.env), clone, worktrees)
+                _copy(Git(git_dir, path, checkout.git.env, runtime=clone.runtime), clone, worktrees)
             remove_tree(git_dir)
             remove_tree(path)
         marker.unlink(missing_ok=True)

@@ -20,6 +20,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.file_lock import locked
+from tessera.core.runtime import Runtime
 from tessera.swarm.config import Forge
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone, content_of
@@ -56,14 +57,16 @@ def is_configured(checkout: Checkout, name: str) -> bool:
     return False
 
 
-def try_push(checkout: Checkout, name: str, branch: str, forge: Forge) -> bool:
+def try_push(checkout: Checkout, name: str, branch: str, forge: Forge, runtime: Runtime) -> bool:
     """Ask the remote `name` to accept a new branch, without creating it. Return True if the token was used.
 
     Raise `GitError` if the remote is unreachable or denies write access. It does not apply its branch rules.
     """
     arguments = (*_PUSH, "--dry-run", "--force", "--", name, f"HEAD:{HEADS}{branch}")
     with _hiding_credentials():
-        return Credentials(checkout.git, forge).run(lambda git: git.run(*arguments, timeout=NETWORK_SECONDS))
+        return Credentials(checkout.git, forge, runtime).run(
+            lambda git: git.run(*arguments, timeout=NETWORK_SECONDS)
+        )
 
 
 class Remote:
@@ -75,7 +78,7 @@ class Remote:
         self._checkout = checkout
         self._clone = clone
         self._git = checkout.git
-        self._credentials = Credentials(checkout.git, forge)
+        self._credentials = Credentials(checkout.git, forge, clone.runtime)
         self._is_configured = is_configured(checkout, name)
         # A URL can contain a token, which must not appear in messages.
         self.label = name if self._is_configured else "the remote"

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import FILE, Forge, Landing, forge_of, uses_pull_requests
 from tessera.swarm.forges import tokens
@@ -29,12 +30,13 @@ class Repository:
 
     def __init__(
         self,
-        directory: Path,
+        checkout: Checkout | Path,
+        runtime: Runtime,
         landing: Landing | None = None,
         say: Callable[[str], object] = lambda _: None,
         forge: Forge | None = None,
     ) -> None:
-        """Open the checkout that contains `directory`, and create its private clone if necessary.
+        """Open a checkout, or the one that contains a path, and create its private clone if necessary.
 
         `say` receives messages for the user. `forge` is the hosting service, whose credentials are hidden
         from agents. By default it is read from `swarm.toml`.
@@ -43,7 +45,8 @@ class Repository:
         """
         self.landing = landing or Landing()
         self.uses_pull_requests = uses_pull_requests(forge)  # then unpushed commits are never used
-        self.checkout = checkout = Checkout(directory)
+        self.runtime = runtime
+        self.checkout = checkout = Checkout(checkout, runtime) if isinstance(checkout, Path) else checkout
         self.root = checkout.root
         self._forge = forge or forge_of(self.root)
         if self._forge is not None:
@@ -51,7 +54,7 @@ class Repository:
         sign = self.landing.sign
         self.signs = checkout.git.is_enabled("commit.gpgSign") if sign is None else sign
         try:
-            self.clone = clone = Clone(checkout, say, hides_credentials=self._forge is not None)
+            self.clone = clone = Clone(checkout, runtime, say, hides_credentials=self._forge is not None)
             self.branches = Branches(checkout, clone)
             self.worktrees = Worktrees(checkout, clone, self.branches, say, self.signs)
             legacy_worktrees.adopt(checkout, clone, self.worktrees)

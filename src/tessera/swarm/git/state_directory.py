@@ -16,7 +16,7 @@ from typing import Final
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.file_lock import locked
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.core.worktree_owner import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
 from tessera.swarm.git.checkout import Checkout
 
@@ -89,14 +89,14 @@ def areas(state: Path | None) -> list[Path]:
     return list(dict.fromkeys([worktrees_home() / state.name, state])) if state else []
 
 
-def ensure(checkout: Checkout) -> Path:
+def ensure(checkout: Checkout, runtime: Runtime) -> Path:
     """Return a checkout's state directory, creating it if necessary."""
     pointer = checkout.git_dir / _POINTER
     pointer.parent.mkdir(exist_ok=True)
     with locked(pointer.with_suffix(".lock")):
         directory = find(checkout)
         if directory is None:
-            name = f"{_UNSAFE.sub('-', checkout.root.name)[:32]}-{real_runtime().new_id('')[-8:].lower()}"
+            name = f"{_UNSAFE.sub('-', checkout.root.name)[:32]}-{runtime.new_id('')[-8:].lower()}"
             directory = state_home() / REPOSITORIES / name
             directory.mkdir(mode=0o700, parents=True)
             _write(pointer, name)

@@ -79,7 +79,7 @@ class Worktree:
         env = clone.worktree_environment() | {"GIT_EXEC_PATH": str(self._guard.parent)}
         ignored = f"core.excludesFile={self.agent.ignore_file}"
         self.mirror = Mirror(self.path, self.private / "mirror", self.git_dir)
-        git = Git(self.git_dir, self.path, env, clone.remove_stale_locks, [ignored])
+        git = Git(self.git_dir, self.path, env, clone.remove_stale_locks, [ignored], runtime=clone.runtime)
         git = replace(git, files_for=self.mirror.files_for)
         self._exchange = exchange.Exchange(clone, git, self.agent)
         self.git = replace(git, synchronize=self.synchronize)

@@ -11,6 +11,7 @@ from typing import Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
 from tessera.core.secret_variables import in_variables, is_path
 from tessera.swarm.forges import tokens
 from tessera.swarm.processes import environment, program_settings
@@ -30,7 +31,9 @@ _ASSIGNMENT: Final = re.compile(
 )
 
 
-def of_worker(spec: WorkerSpec, store_env: Mapping[str, str] | None = None) -> Iterator[str]:
+def of_worker(
+    spec: WorkerSpec, runtime: Runtime, store_env: Mapping[str, str] | None = None
+) -> Iterator[str]:
     """Yield the secret values that a worker's commands could see, so that they can be redacted.
 
     Call this again for each task, because agent programs refresh their login tokens.
@@ -43,7 +46,7 @@ def of_worker(spec: WorkerSpec, store_env: Mapping[str, str] | None = None) -> I
         yield from (env[name] for name in tokens.variables(spec.forge) if name in env)
         if spec.forge.token_command:
             with suppress(InvalidRequest):  # the next request to the forge reports it
-                yield from tuple(tokens.find(spec.forge, os.environ).recent)
+                yield from tuple(tokens.find(spec.forge, os.environ, runtime).recent)
     for program in PROGRAMS.values():
         yield from _in_settings(program_settings.read(program, env))
         yield from in_env_files(program.config_directory(env), [".env"])

@@ -18,7 +18,7 @@ from typing import IO, Final, NamedTuple
 from tessera.core.child_process import ChildProcess, Stream
 from tessera.core.limits import SECOND_US
 from tessera.core.redaction import excerpt
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.core.safe_text import last_lines
 from tessera.core.terminal_text import strip_escapes
 from tessera.swarm.config import Workspace
@@ -176,7 +176,8 @@ class Launcher:
         *,
         keep_children: bool,
     ) -> CommandResult:
-        scope = strays.SERVERS if keep_children else real_runtime().new_id("")
+        runtime = self._repository.runtime
+        scope = strays.SERVERS if keep_children else runtime.new_id("")
         claim_orphans = strays.watch_orphans(self.worktree.path, scope)
         with ExitStack() as cleanup:
             try:
@@ -185,22 +186,22 @@ class Launcher:
                 code = 127 if isinstance(error, FileNotFoundError) else 126
                 return CommandResult(code, f"cannot run {argv[0]}: {error}")
             if not keep_children:
-                cleanup.callback(strays.end_scope, self.worktree.path, scope)
+                cleanup.callback(strays.end_scope, self.worktree.path, scope, runtime)
                 cleanup.callback(claim_orphans)
             cleanup.callback(process.stop, strays.GRACE_SECONDS)
-            if not _wait(process, output, timeout, should_stop, say):
+            if not _wait(process, output, timeout, should_stop, say, runtime):
                 return CommandResult(process.stop(strays.GRACE_SECONDS), _tail(output), timed_out=True)
             if not keep_children:
                 return CommandResult(process.reap(), _tail(output))
             claim_orphans()
             servers = {*strays.in_group(process.pid), *strays.in_scope(self.worktree.path, scope)}
-            threading.Thread(target=_reap_after_group, args=[process], daemon=True).start()
+            threading.Thread(target=_reap_after_group, args=[process, runtime], daemon=True).start()
             cleanup.pop_all()
             return CommandResult(process.exit_code(), _tail(output), servers=self._servers(servers))
 
     def end_processes(self) -> None:
         """Terminate all processes in the worktree, except the servers that the setup command started."""
-        strays.end_of_worktree(self.worktree.path)
+        strays.end_of_worktree(self.worktree.path, self._repository.runtime)
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return the part of this process's environment that commands inherit."""
@@ -224,9 +225,9 @@ def _wait(
     timeout: float,
     should_stop: Callable[[], bool],
     say: Callable[[str], object],
+    runtime: Runtime,
 ) -> bool:
     """Wait for a process to exit. Return False on timeout, and raise `Stopped` if `should_stop` says so."""
-    runtime = real_runtime()
     deadline_us = runtime.elapsed_us() + timeout * SECOND_US
     size, report_at_us = -1, deadline_us
     while not process.wait(POLL_SECONDS):
@@ -248,7 +249,7 @@ def _last_output(output: IO[bytes]) -> str:
     return f"Its last output:\n{text}" if text else "It has printed nothing."
 
 
-def _reap_after_group(process: ChildProcess) -> None:
+def _reap_after_group(process: ChildProcess, runtime: Runtime) -> None:
     """Wait until the process group of `process` is empty, then reap `process`.
 
     While `process` is unreaped, Tessera still tracks its group and kills that group on exit. Reaping it
@@ -256,7 +257,7 @@ def _reap_after_group(process: ChildProcess) -> None:
     """
     while members := strays.in_group(process.pid):
         while any(map(strays.is_alive, members)):
-            real_runtime().sleep(SERVER_POLL_SECONDS)
+            runtime.sleep(SERVER_POLL_SECONDS)
     process.reap()
 
 

@@ -19,7 +19,7 @@ from typing import Final
 
 import psutil
 
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.swarm.processes import hidden_environments
 from tessera.wake.processes import HAS_PROC, is_running, started
 
@@ -88,12 +88,12 @@ def in_group(group: int) -> list[str]:
     return list(filter(is_alive, found))
 
 
-def end_scope(worktree: Path, scope: str, also: Collection[str] = ()) -> None:
+def end_scope(worktree: Path, scope: str, runtime: Runtime, also: Collection[str] = ()) -> None:
     """Terminate a worktree's processes whose `TESSERA_WORKTREE_SCOPE` variable equals `scope`.
 
     The processes in `also` (`PID:START` strings) are terminated too.
     """
-    _end(lambda: [*in_scope(worktree, scope), *filter(is_alive, also)])
+    _end(runtime, lambda: [*in_scope(worktree, scope), *filter(is_alive, also)])
 
 
 def detached_from(leader: int) -> set[str]:
@@ -110,23 +110,26 @@ def detached_from(leader: int) -> set[str]:
     return set(filter(is_alive, found))
 
 
-def end_detached_from(leader: int, spared: Collection[str]) -> None:
+def end_detached_from(leader: int, spared: Collection[str], runtime: Runtime) -> None:
     """Terminate the descendants of the session leader `leader` that have left its Unix session.
 
     The processes in `spared` (`PID:START` strings) are left running.
     """
-    _end(lambda: list(detached_from(leader).difference(spared)))
+    _end(runtime, lambda: list(detached_from(leader).difference(spared)))
 
 
-def end_of_worktree(worktree: Path | str) -> None:
+def end_of_worktree(worktree: Path | str, runtime: Runtime) -> None:
     """Terminate a worktree's processes, including those started by other Tessera workers.
 
     Background servers that the setup command started are left running.
     """
-    _end(lambda: _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) != SERVERS, worktree))
+    _end(
+        runtime,
+        lambda: _marked(lambda env: env[WORKTREE] == str(worktree) and env.get(SCOPE) != SERVERS, worktree),
+    )
 
 
-def end_of_dead_owners(directory: Path) -> int:
+def end_of_dead_owners(directory: Path, runtime: Runtime) -> int:
     """Terminate the processes that dead Tessera workers left running in worktrees below `directory`.
 
     This includes servers that a setup command started. Return the number of processes terminated.
@@ -135,7 +138,7 @@ def end_of_dead_owners(directory: Path) -> int:
     def is_orphan(env: Mapping[str, str]) -> bool:
         return OWNER in env and Path(env[WORKTREE]).is_relative_to(directory) and not is_alive(env[OWNER])
 
-    return _end(lambda: _marked(is_orphan))
+    return _end(runtime, lambda: _marked(is_orphan))
 
 
 def identity_of(pid: int) -> str:
@@ -184,7 +187,7 @@ def _may_be_marked(pid: int) -> bool:
         return False
 
 
-def _end(find: Callable[[], list[str]]) -> int:
+def _end(runtime: Runtime, find: Callable[[], list[str]]) -> int:
     """Terminate the processes that `find` returns, with SIGTERM and then SIGKILL. Return their count.
 
     The processes are not reaped, so that their parents can still collect the exit codes.
@@ -200,5 +203,5 @@ def _end(find: Callable[[], list[str]]) -> int:
         for _ in range(round(GRACE_SECONDS / POLL_SECONDS)):
             if not any(map(is_alive, running)):
                 break
-            real_runtime().sleep(POLL_SECONDS)
+            runtime.sleep(POLL_SECONDS)
     return len(ended)

@@ -82,7 +82,9 @@ class Watcher:
 
     @cached_property
     def _repository(self) -> Repository:
-        return Repository(Path(self._spec.repository), self._spec.landing, self._say, self._spec.forge)
+        return Repository(
+            Path(self._spec.repository), self._runtime, self._spec.landing, self._say, self._spec.forge
+        )
 
     def _watch(self, landing: TaskView) -> _Watched:
         known = self._watched.get(landing.task_id)

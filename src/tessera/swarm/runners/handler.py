@@ -90,7 +90,9 @@ class TaskHandler(ABC):
         Return `Park` instead if the task must wait for a person's answer, or `Release` if it should go back
         to its queue.
         """
-        secrets = known_secrets.of_worker(self._settings.spec, self._settings.store_env)
+        secrets = known_secrets.of_worker(
+            self._settings.spec, self._settings.runtime, self._settings.store_env
+        )
         with recording.attempt(context, await asyncio.to_thread(list, secrets)):
             try:
                 return await self._outcome(lease, context)

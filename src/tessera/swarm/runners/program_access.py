@@ -12,7 +12,6 @@ from pathlib import Path
 from tessera.agent_programs import PROGRAMS
 from tessera.agent_programs.record import AgentProgram
 from tessera.core import untrusted_files
-from tessera.core.runtime import real_runtime
 from tessera.swarm import hosts
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import environment, program_settings
@@ -72,15 +71,15 @@ def program_access(
         readable += toolchains.of_program(Path(path).absolute(), Path.home())
     access = Access(read=tuple(readable), write=(root,)) + _model_access(program, environ, model)
     env = {**program.sandbox_env, **_redirect(program, root, launcher.create_home(), environ)}
-    with program_logins.shared(program, root, environ):
+    with program_logins.shared(program, root, environ, workspaces.repository.runtime):
         yield Granted(access, env, root / program.config.default)
-    program_state.remove_expired(workspaces.repository, real_runtime().now_us())
+    program_state.remove_expired(workspaces.repository, workspaces.repository.runtime.now_us())
 
 
 def refresh_login(workspaces: Workspaces, name: str) -> None:
     """Refresh a program's login if it is due. Async code calls this in a thread before `program_access`."""
     if workspaces.sandbox is not None and name in PROGRAMS:
-        program_logins.refresh(PROGRAMS[name], user_environment(workspaces))
+        program_logins.refresh(PROGRAMS[name], user_environment(workspaces), workspaces.repository.runtime)
 
 
 def user_environment(workspaces: Workspaces) -> dict[str, str]:

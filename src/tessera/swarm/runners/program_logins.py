@@ -25,7 +25,7 @@ from tessera.agent_programs.record import AgentProgram, Refresh, Settings
 from tessera.core import untrusted_files
 from tessera.core.file_lock import locked
 from tessera.core.limits import SECOND_US
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.swarm.processes.program_settings import read_file
 
 POLL_SECONDS: Final = 0.2
@@ -37,7 +37,7 @@ _REFRESH_TOKEN: Final = re.compile(r"refresh(_?token)?", re.I)
 
 
 @contextmanager
-def shared(program: AgentProgram, root: Path, environ: Mapping[str, str]) -> Iterator[None]:
+def shared(program: AgentProgram, root: Path, environ: Mapping[str, str], runtime: Runtime) -> Iterator[None]:
     """Context manager that keeps current copies of the user's logins in a sandbox's directory `root`."""
     files, ended, copying = _files(program, environ), threading.Event(), threading.Lock()
 
@@ -53,10 +53,10 @@ def shared(program: AgentProgram, root: Path, environ: Mapping[str, str]) -> Ite
         while files and not ended.wait(POLL_SECONDS) and threading.main_thread().is_alive():
             action()
 
-    refresh(program, environ, early=False)
+    refresh(program, environ, runtime, early=False)
     copy()
     # Separate threads, because the old access token may stop working before the refreshing program exits.
-    for action in (copy, lambda: refresh(program, environ)):
+    for action in (copy, lambda: refresh(program, environ, runtime)):
         threading.Thread(target=poll, args=[action], name="logins", daemon=False).start()  # exit waits for it
     try:
         yield
@@ -67,14 +67,18 @@ def shared(program: AgentProgram, root: Path, environ: Mapping[str, str]) -> Ite
                 untrusted_files.remove(root, relative)
 
 
-def refresh(program: AgentProgram, environ: Mapping[str, str], *, early: bool = True) -> None:
+def refresh(
+    program: AgentProgram, environ: Mapping[str, str], runtime: Runtime, *, early: bool = True
+) -> None:
     """Have `program` refresh the user's expired tokens, and with `early` also those that expire soon."""
     for file in _files(program, environ).values():
-        for _ in _due(program, file, early):
+        for _ in _due(program, file, early, runtime):
             with suppress(OSError), locked(file.with_name(LOCK), mode=0o600) as lock:
-                if due := next(_due(program, file, early), None):  # another worker may have come first
+                if due := next(
+                    _due(program, file, early, runtime), None
+                ):  # another worker may have come first
                     try:
-                        _run(program.name, due, file, environ, lock)
+                        _run(program.name, due, file, environ, lock, runtime)
                     finally:
                         os.pwrite(lock, _mark(due).encode(), os.fstat(lock).st_size)
 
@@ -89,9 +93,9 @@ def _files(program: AgentProgram, environ: Mapping[str, str]) -> dict[Path, Path
     }
 
 
-def _due(program: AgentProgram, file: Path, early: bool) -> Iterator[Refresh]:
+def _due(program: AgentProgram, file: Path, early: bool, runtime: Runtime) -> Iterator[Refresh]:
     """Yield the refreshes that a login needs, except those that have failed recently."""
-    now, tries, tried_at = real_runtime().now_us() / SECOND_US, "", 0.0
+    now, tries, tried_at = runtime.now_us() / SECOND_US, "", 0.0
     with suppress(OSError):
         tries, tried_at = file.with_name(LOCK).read_text(), file.with_name(LOCK).stat().st_mtime
     for each in program.refresh(read_file(file)) if program.refresh else ():
@@ -103,7 +107,9 @@ def _due(program: AgentProgram, file: Path, early: bool) -> Iterator[Refresh]:
             yield each
 
 
-def _run(name: str, due: Refresh, file: Path, environ: Mapping[str, str], lock: int) -> None:
+def _run(
+    name: str, due: Refresh, file: Path, environ: Mapping[str, str], lock: int, runtime: Runtime
+) -> None:
     """Run a refresh. The program inherits `lock`, in case it outlives this worker."""
     before, null = read_file(file), subprocess.DEVNULL
     env = {**environ, "PATH": os.environ.get("PATH", os.defpath), "PWD": str(file.parent), **due.env}
@@ -123,7 +129,7 @@ def _run(name: str, due: Refresh, file: Path, environ: Mapping[str, str], lock: 
         if process.stdin:
             os.write(process.stdin.fileno(), due.requests.encode())
         for _ in range(int(REFRESH_SECONDS_MAX / POLL_SECONDS)):
-            real_runtime().sleep(POLL_SECONDS)
+            runtime.sleep(POLL_SECONDS)
             if process.poll() is not None:
                 break
             if process.stdin and b'"last"' in os.pread(output.fileno(), BYTES_MAX, 0):

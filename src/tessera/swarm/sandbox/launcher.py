@@ -14,7 +14,6 @@ import psutil
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.child_process import ChildProcess
-from tessera.core.runtime import real_runtime
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import homes, signing_directory
@@ -97,7 +96,7 @@ class SandboxLauncher(Launcher):
         servers = tuple(identity for identity in everyone if not _is_backend(identity))
         for _ in range(0 if servers else EXIT_POLLS_MAX):  # avoids the cost of the mirror
             if any(map(strays.is_alive, everyone)):
-                real_runtime().sleep(strays.POLL_SECONDS)
+                self._repository.runtime.sleep(strays.POLL_SECONDS)
         return servers
 
     def _needed_by(self, program: str, env: Mapping[str, str]) -> list[Path]:

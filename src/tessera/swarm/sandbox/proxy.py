@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import hmac
+import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, suppress
@@ -18,7 +19,6 @@ from typing import Final
 
 import h11
 
-from tessera.core.runtime import real_runtime
 from tessera.swarm import hosts
 from tessera.swarm.hosts import AllowList, Endpoint
 from tessera.swarm.sandbox import outbound
@@ -91,7 +91,7 @@ class Proxy:
     def grant(self, allowed: AllowList) -> str:
         """Return the proxy password that gives a client access to the destinations in `allowed`."""
         if allowed not in self._passwords:  # replace the dictionary, because another thread iterates over it
-            self._passwords = {**self._passwords, allowed: real_runtime().token()}
+            self._passwords = {**self._passwords, allowed: os.urandom(32).hex()}  # never from a seed
         return self._passwords[allowed]
 
     async def handle(self, streams: Streams) -> None:

@@ -43,8 +43,8 @@ _OBSOLETE: Final = {
 def end_orphans(repository: Repository) -> None:
     """Terminate the processes and delete the temporary directories of workers that were killed."""
     for area in repository.clone.areas:
-        strays.end_of_dead_owners(area)
-    strays.end_of_dead_owners(repository.root / CONTROL_DIRECTORY)  # started by an earlier release
+        strays.end_of_dead_owners(area, repository.runtime)
+    strays.end_of_dead_owners(repository.root / CONTROL_DIRECTORY, repository.runtime)  # of earlier releases
     sweep(SCRATCH_PREFIX)
 
 

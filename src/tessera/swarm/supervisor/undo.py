@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from tessera.core.runtime import Runtime
 from tessera.swarm.attestation import archive
 from tessera.swarm.config import FILE, Workspace
 from tessera.swarm.dependencies.task_status import UserTask
@@ -23,6 +24,7 @@ def clear(
     location: str,
     tasks: Iterable[UserTask],
     say: Callable[[str], object],
+    runtime: Runtime,
 ) -> None:
     """Remove `swarm.toml`, the worktrees, Tessera's private clone and merged task branches.
 
@@ -32,7 +34,7 @@ def clear(
     control, head = checkout.root / CONTROL_DIRECTORY, checkout.commit_of("HEAD")
     has_worktrees = False
     if state_directory.find(checkout) or any((control / name).exists() for name in ("worktrees", "landing")):
-        repository = Repository(checkout.root)  # adopts the worktrees of earlier releases
+        repository = Repository(checkout, runtime)  # adopts the worktrees of earlier releases
         # Each teardown runs in the sandbox that its worktree has recorded.
         _remove_worktrees(repository, Workspaces(repository, workspace, say))
         repository.clone.import_commit(head)

@@ -223,10 +223,10 @@ class RunningSwarm:
         leftovers.collect(self._store, self._repository, self._workspaces)
         leftovers.release_leases(self._store, self._exited.__contains__)
         self._exited.clear()
-        checkout, now_us = self._repository.checkout, self._runtime.now_us()
-        is_renewed = self._serves_web_ui and web_ui_key.renew(self._store, checkout, now_us)
+        checkout = self._repository.checkout
+        is_renewed = self._serves_web_ui and web_ui_key.renew(self._store, checkout, self._runtime)
         if is_renewed and not sys.stdout.isatty():  # a terminal gets a sign-in link instead
-            self._say(f"the key for the web UI is in {web_ui_key.shown_path(checkout)}")
+            self._say(f"the key for the web UI is in {web_ui_key.shown_path(checkout, self._runtime)}")
 
     def _clean_up_after_all(self) -> None:
         leftovers.collect(self._store, self._repository, self._workspaces)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EFFECT_CLASSES
+from tessera.core.runtime import Runtime
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.git import remote
 from tessera.swarm.git.checkout import Checkout
@@ -56,7 +57,7 @@ def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
 
 
 def require_forge(
-    swarm: Swarm, checkout: Checkout, env: Mapping[str, str], say: Callable[[str], object]
+    swarm: Swarm, checkout: Checkout, env: Mapping[str, str], say: Callable[[str], object], runtime: Runtime
 ) -> None:
     """Check that git can push, and that the token and rules of the swarm's forge allow its work.
 
@@ -72,7 +73,7 @@ def require_forge(
         landing = replace(landing, into=landing.into or checkout.current_branch())
     try:
         uses_token = bool(
-            landing.push and remote.try_push(checkout, landing.push, access.PROBE_BRANCH, forge)
+            landing.push and remote.try_push(checkout, landing.push, access.PROBE_BRANCH, forge, runtime)
         )
     except GitError as error:
         if NO_LOGIN.search(str(error)) or _PUSH_DENIED.search(str(error)):
@@ -82,7 +83,9 @@ def require_forge(
             say(f"warning: could not check that git can push: {error}")
     try:
         for message in (
-            connect.check(forge, env, landing, pushes_with_token=uses_token) if forge.is_polled else ()
+            connect.check(forge, env, runtime, landing, pushes_with_token=uses_token)
+            if forge.is_polled
+            else ()
         ):
             say(message)
     except InvalidRequest as error:

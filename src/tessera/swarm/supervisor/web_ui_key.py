@@ -13,6 +13,7 @@ from typing import Final
 from tessera.core.atomic_write import atomic_write
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import DAY_SECONDS, LABEL_CHARS_MAX, SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.core.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm.git import state_directory
@@ -22,12 +23,12 @@ FILE: Final = "key"
 RENEW_DAYS: Final = 7  # before expiry. The old key stays valid until then, so its sessions continue.
 
 
-def renew(store: Tessera, checkout: Checkout, now_us: int) -> bool:
+def renew(store: Tessera, checkout: Checkout, runtime: Runtime) -> bool:
     """Issue and save a new API key for the web UI if needed. Return True if a key was issued.
 
     A new key is needed if the saved one is missing, is invalid or expires within 7 days.
     """
-    path = state_directory.ensure(checkout) / FILE
+    path, now_us = state_directory.ensure(checkout, runtime) / FILE, runtime.now_us()
     _link(checkout, path)
     expiry = path.with_suffix(".expires")
     with suppress(OSError, ValueError, Unauthorized):
@@ -41,10 +42,10 @@ def renew(store: Tessera, checkout: Checkout, now_us: int) -> bool:
     return True
 
 
-def shown_path(checkout: Checkout) -> Path:
+def shown_path(checkout: Checkout, runtime: Runtime) -> Path:
     """Return the path of the web UI's key file, in the form to show to the user."""
     link = Path(CONTROL_DIRECTORY, FILE)
-    return link if (checkout.root / link).exists() else state_directory.ensure(checkout) / FILE
+    return link if (checkout.root / link).exists() else state_directory.ensure(checkout, runtime) / FILE
 
 
 def exists(checkout: Checkout) -> bool:

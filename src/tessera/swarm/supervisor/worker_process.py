@@ -17,6 +17,7 @@ import msgspec
 import tessera
 from tessera.core import key_files
 from tessera.core.errors import TesseraError
+from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.progress import TaskProgress, say
@@ -35,24 +36,27 @@ def main() -> None:
     atexit.register(gc.freeze)  # skips the final garbage collection
     spec = msgspec.json.decode(sys.stdin.buffer.read(), type=WorkerSpec)
     url, key_file = os.environ["TESSERA_STORE"], os.environ.get("TESSERA_KEY_FILE") or None
+    runtime = real_runtime()
     try:
-        with tessera.open(url, key=key_file and key_files.read(key_file)) as store:
-            _run(spec, store, store_environment(url, key_file))
+        with tessera.open(url, key=key_file and key_files.read(key_file), runtime=runtime) as store:
+            _run(spec, store, store_environment(url, key_file), runtime)
     except (TesseraError, OSError) as error:
         sys.exit(f"error: {error}")
 
 
-def _run(spec: WorkerSpec, store: Tessera, store_env: dict[str, str]) -> None:
+def _run(spec: WorkerSpec, store: Tessera, store_env: dict[str, str], runtime: Runtime) -> None:
     progress = TaskProgress(store, spec)
     if spec.agents is None:
         from tessera.swarm import lander
 
-        with lander.polling(spec, store, say) as forge:
-            lander.create_worker(spec, store, say, progress, forge=forge).run()
+        with lander.polling(spec, store, say, runtime) as forge:
+            lander.create_worker(spec, store, say, runtime, progress, forge=forge).run()
     else:
         from tessera.swarm.supervisor.workers import agent_worker
 
-        with agent_worker(spec, store, store_env, say, progress, breaker=ImmediateBreaker()) as worker:
+        with agent_worker(
+            spec, store, store_env, say, runtime, progress, breaker=ImmediateBreaker()
+        ) as worker:
             run_worker(worker, once=False, drain=False)
 
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, Protocol
 
-from tessera.core.runtime import real_runtime
+from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.plans import JOIN_KIND
 from tessera.swarm.dependencies import blocked
@@ -47,6 +47,7 @@ def agent_worker(
     store: Tessera,
     store_env: Mapping[str, str],
     say: Callable[[str], object],
+    runtime: Runtime,
     reporter: Reporter,
     *,
     kinds: Sequence[str] = (),
@@ -62,6 +63,7 @@ def agent_worker(
         store: The open store.
         store_env: The environment variables with which agents reach the store.
         say: Receives messages for the user.
+        runtime: The source of time and randomness.
         reporter: Receives the outcome of each attempt.
         kinds: The kinds of task to claim. Default: all.
         breaker: Stops the worker if the shell command in `spec.agents.command` repeatedly fails to start.
@@ -71,9 +73,9 @@ def agent_worker(
     Raises:
         InvalidRequest: The repository, the base branch, the sandbox or the agent program is unusable.
     """
-    agents, runtime = spec.agents, real_runtime()
+    agents = spec.agents
     assert agents is not None
-    repository = Repository(Path(spec.repository), spec.landing, say, spec.forge)
+    repository = Repository(Path(spec.repository), runtime, spec.landing, say, spec.forge)
     if not spec.is_supervised:
         repository.checkout.commit_of(repository.target)
         location = store_env.get("TESSERA_STORE", "").removeprefix("sqlite:///")
@@ -96,6 +98,7 @@ def agent_worker(
         poll_seconds=spec.poll_seconds,
         grace_seconds=GRACE_SECONDS + 1,
         listener=reporter,
+        runtime=runtime,
     )
     pull_requests = spec.lands and repository.uses_pull_requests
     gate = Gate(

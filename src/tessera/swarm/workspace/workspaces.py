@@ -229,7 +229,7 @@ class Workspaces:
             if self.settings.teardown is not None:
                 self._run_teardown(worktree, self.settings.teardown, preparation)
         finally:
-            strays.end_scope(worktree.path, strays.SERVERS, also=preparation.servers)
+            strays.end_scope(worktree.path, strays.SERVERS, self.repository.runtime, also=preparation.servers)
         (worktree.git_dir / _PREPARATION).unlink(missing_ok=True)
 
     def _run_teardown(self, worktree: Worktree, command: str, preparation: _Preparation) -> None:

@@ -152,7 +152,7 @@ class LiveSession:
         To get a value for `spared`, call `self.commands()`.
         """
         if self._options.is_sandboxed and self.terminal.is_running:
-            strays.end_detached_from(self.terminal.pid, spared)
+            strays.end_detached_from(self.terminal.pid, spared, self._settings.runtime)
 
     def poll(self, *, search: bool = False) -> Activity:
         """Return the session's current activity. Its status is "unknown" until the program is ready.
