@@ -42,7 +42,7 @@ class Finding:
 
 def examine(client: Client, runtime: Runtime) -> list[Finding]:
     """Diagnose the wake service's setup, and return the findings in the order to fix them."""
-    return [*_service(client), *_sessions(client, runtime), *_codex(), *_registry(), _tmux()]
+    return [*_service(client), *_sessions(client, runtime), *_codex(), *_registry(runtime), _tmux()]
 
 
 def _service(client: Client) -> Iterator[Finding]:
@@ -126,8 +126,8 @@ def _codex() -> Iterator[Finding]:
             yield Finding("sessions", False, problem)
 
 
-def _registry() -> Iterator[Finding]:
-    registry = gita_registry.user_registry()
+def _registry(runtime: Runtime) -> Iterator[Finding]:
+    registry = gita_registry.user_registry(runtime)
     count = registry.count()
     detail = (
         f"{count} repositories in {registry.path}" if count else f"{registry.path} is empty: gita add PATH"

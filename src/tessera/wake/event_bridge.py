@@ -18,6 +18,7 @@ from msgspec import Meta, Struct
 
 from tessera.core.atomic_write import atomic_write
 from tessera.core.names import EVENT_TYPES
+from tessera.core.runtime import Runtime
 from tessera.core.text_decoding import decoded
 from tessera.core.toml_documents import parse_toml
 from tessera.wake.client import Client
@@ -37,6 +38,7 @@ READY_EVENTS: Final = (
     "enqueued", "retry_scheduled", "dependencies_met", "parent_ready", "resumed", "park_expired", "released",
     "requeued",
 )  # fmt: skip
+POLL_SECONDS: Final = 1.0
 PAGE: Final = 500
 WAITING_MAX: Final = 1_000
 # Errors that the user can fix while the wake waits.
@@ -166,6 +168,12 @@ class Bridge:
             after = events[-1].seq
         self._state.after = after
         self._save()
+
+    def run(self, runtime: Runtime) -> None:
+        """Process task events until interrupted, and sleep whenever there are none."""
+        while True:
+            if not self.step():
+                runtime.sleep(POLL_SECONDS)
 
     def step(self) -> int:
         """Read the next page of task events, and send the wake-up prompts configured for them.

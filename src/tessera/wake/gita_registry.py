@@ -19,7 +19,7 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.runtime import Runtime
 from tessera.core.text_decoding import NotText, decoded
 from tessera.core.worktree_owner import git_directory_of_owner
 from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
@@ -153,9 +153,9 @@ class Registry:
         self._seen = seen
 
 
-def user_registry() -> Registry:
+def user_registry(runtime: Runtime) -> Registry:
     """Return the user's list of git repositories, as registered with the `gita` tool."""
-    return Registry(registry_path(), real_runtime())
+    return Registry(registry_path(), runtime)
 
 
 def parse(content: bytes, *, young: bool = False) -> dict[str, list[str]]:

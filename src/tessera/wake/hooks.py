@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs import PROGRAMS
+from tessera.core.runtime import Runtime
 from tessera.wake.client import Client
 from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.limits import PAGE_MAX
@@ -27,7 +28,7 @@ EVENTS: Final = {
 
 
 def report_hook(
-    harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str]
+    harness: str, payload: dict[str, Any], client: Client, environ: Mapping[str, str], runtime: Runtime
 ) -> list[str]:
     """Report an agent's hook event, such as submitted input, to the wake service.
 
@@ -50,7 +51,7 @@ def report_hook(
             environ = codex_hook.own_variables(environ)
         endpoint_id = own_endpoint(harness, payload, client, environ)
         if endpoint_id is None and harness == "codex" and event == "session_start":
-            endpoint_id = codex_hook.register(payload, client, environ)
+            endpoint_id = codex_hook.register(payload, client, environ, runtime)
         if endpoint_id is None:
             return []
         response = client.call("activity", endpoint_id=endpoint_id, **activity)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,8 +14,6 @@ from tessera.core.errors import NotFound
 if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.wake.client import Client
-
-POLL_SECONDS: Final = 1.0
 
 
 @click.command()
@@ -41,7 +39,7 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
     Example:
       tessera wake bridge --store work.db --rules wakes.toml
     """
-    from tessera.cli.common.wait_until import poll_until
+    from tessera.core.runtime import real_runtime
     from tessera.wake.event_bridge import Bridge, load_rules
     from tessera.wake.paths import make_private, state_directory
 
@@ -63,6 +61,6 @@ def bridge(store: Tessera, client: Client, rules_path: Path, from_start: bool, o
             pass
         return
     try:
-        poll_until(event_bridge.step, lambda read: 0.0 if read else POLL_SECONDS, within=None)
+        event_bridge.run(real_runtime())
     except KeyboardInterrupt:
         return

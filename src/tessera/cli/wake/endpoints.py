@@ -12,6 +12,7 @@ from tessera.cli.common.options import WholeSeconds, combined
 from tessera.cli.wake import common
 
 if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
     from tessera.wake.client import Client
 
 HARNESSES = ["claude", "codex", "other"]
@@ -66,11 +67,11 @@ _allow_shell = click.option(
 )
 
 
-def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
+def _registration(options: dict[str, Any], name: str, runtime: Runtime) -> dict[str, Any]:
     """Build the fields of a `register` request from the command's options."""
     return {
         "name": options["name"] or name,
-        "repos": list(options["repos"]) or [_current_repo()],
+        "repos": list(options["repos"]) or [_current_repo(runtime)],
         "harness": options["harness"],
         "delivery_ack_mode": options["ack_mode"],
         "delivery_max_attempts": options["attempts"],
@@ -79,7 +80,7 @@ def _registration(options: dict[str, Any], name: str) -> dict[str, Any]:
     }
 
 
-def _warn_of_unknown(repos: list[str]) -> None:
+def _warn_of_unknown(repos: list[str], runtime: Runtime) -> None:
     """Warn about each repository in `repos` that is unknown to gita, a git repository manager.
 
     The wake service only accepts repositories that gita knows. Without this warning, `tessera wake run` would
@@ -87,20 +88,20 @@ def _warn_of_unknown(repos: list[str]) -> None:
     """
     from tessera.wake.gita_registry import user_registry
 
-    registry = user_registry()
+    registry = user_registry(runtime)
     for name in repos:
         if not registry.paths(name):
             click.echo(f"warning: {registry.hint(name)}; no wakes will arrive here until then", err=True)
 
 
-def _current_repo() -> str:
+def _current_repo(runtime: Runtime) -> str:
     """Return the name under which the current git repository is registered with `gita`.
 
     `gita` is a third-party command-line tool that keeps a list of the user's repositories.
     """
     from tessera.wake.gita_registry import user_registry
 
-    name = user_registry().name_of(Path.cwd())
+    name = user_registry(runtime).name_of(Path.cwd())
     if name is None:
         raise click.UsageError(
             "cannot find the current repository's name, which Tessera looks up in the `gita` tool's list of "
@@ -150,6 +151,7 @@ def attach(client: Client, emit: Any, **options: Any) -> None:
       tessera wake attach --repo api --harness claude
       tessera wake attach --repo api --command codex --command queue --command --thread=ID
     """
+    from tessera.core.runtime import real_runtime
     from tessera.wake.processes import started
 
     kind, target, name = _target(options)
@@ -159,7 +161,9 @@ def attach(client: Client, emit: Any, **options: Any) -> None:
         if start is None:
             raise click.UsageError(f"process {options['owner']} does not exist")
         owner = {"pid": options["owner"], "start": start}
-    response = client.call("register", **_registration(options, name), kind=kind, target=target, owner=owner)
+    response = client.call(
+        "register", **_registration(options, name, real_runtime()), kind=kind, target=target, owner=owner
+    )
     emit(response, response["endpoint_id"])
 
 
@@ -230,7 +234,8 @@ def run(client: Client, command: tuple[str, ...], plain: bool, allow_shell: bool
     from tessera.core.runtime import real_runtime
     from tessera.wake import run_terminal
 
-    fields = _registration(options, f"run {os.getpid()}")
-    _warn_of_unknown(fields["repos"])
-    code = run_terminal.run(command, client, fields, real_runtime(), plain=plain, allow_shell=allow_shell)
+    runtime = real_runtime()
+    fields = _registration(options, f"run {os.getpid()}", runtime)
+    _warn_of_unknown(fields["repos"], runtime)
+    code = run_terminal.run(command, client, fields, runtime, plain=plain, allow_shell=allow_shell)
     raise click.exceptions.Exit(code)

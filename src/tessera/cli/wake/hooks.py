@@ -36,6 +36,7 @@ def hook(client: Client, harness: str) -> None:
     """
     import json
 
+    from tessera.core.runtime import real_runtime
     from tessera.wake.client import Client
     from tessera.wake.errors import WakeError
     from tessera.wake.hooks import report_hook
@@ -44,7 +45,7 @@ def hook(client: Client, harness: str) -> None:
         payload = json.loads(decoded(sys.stdin.buffer.read(STDIN_BYTES_MAX)))
         if isinstance(payload, dict):
             quick = Client(client.path, seconds=HOOK_SECONDS)
-            report_hook(harness, payload, quick, os.environ)
+            report_hook(harness, payload, quick, os.environ, real_runtime())
 
 
 @click.command(name="install-hooks")

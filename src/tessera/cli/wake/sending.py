@@ -13,6 +13,7 @@ from tessera.cli.wake import common
 from tessera.core.text_decoding import NotText, TooLong, read
 
 if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
     from tessera.wake.client import Client
 
 REACHED: Final = {
@@ -74,11 +75,12 @@ def send(
         raise BodyTooLarge(limit=BODY_BYTES_MAX) from error
     except NotText as error:
         raise click.UsageError(f"cannot read the text from --file: {error}") from error
+    runtime = real_runtime()
     try:
         response = client.call(
             "send",
             client_id="cli",
-            idempotency_key=key or real_runtime().new_id("cli_"),
+            idempotency_key=key or runtime.new_id("cli_"),
             sender_repo=sender,
             target_repo=repo,
             body=body,
@@ -86,7 +88,7 @@ def send(
             provenance="cli",
         )
     except (NoService, UnknownRepo) as error:
-        if error.extra.get("repo", repo) == repo and (advice := _advice_for_agent(repo)):
+        if error.extra.get("repo", repo) == repo and (advice := _advice_for_agent(repo, runtime)):
             raise type(error)(advice, **error.extra) from error
         raise
     if wait_for is None:
@@ -99,7 +101,7 @@ def send(
         raise click.exceptions.Exit(1)
 
 
-def _advice_for_agent(name: str) -> str | None:
+def _advice_for_agent(name: str, runtime: Runtime) -> str | None:
     """Return advice for a user who gave `tessera wake send` an agent's name by mistake.
 
     That command expects a repository's name. Advice is returned only if `name` matches one of this
@@ -108,7 +110,7 @@ def _advice_for_agent(name: str) -> str | None:
     from tessera.swarm.agent_names import how_to_reach
     from tessera.wake.gita_registry import user_registry
 
-    if user_registry().paths(name):
+    if user_registry(runtime).paths(name):
         return None
     return how_to_reach(name, Path.cwd())
 

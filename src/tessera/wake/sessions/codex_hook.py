@@ -14,6 +14,7 @@ from typing import Any, Final
 import psutil
 
 from tessera.agent_programs.codex import CODEX
+from tessera.core.runtime import Runtime
 from tessera.wake import gita_registry
 from tessera.wake.client import Client
 from tessera.wake.foreground import SHELLS
@@ -40,7 +41,9 @@ def own_variables(environ: Mapping[str, str]) -> Mapping[str, str]:
     return {name: value for name, value in environ.items() if name not in _TERMINAL_VARIABLES}
 
 
-def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]) -> str | None:
+def register(
+    payload: dict[str, Any], client: Client, environ: Mapping[str, str], runtime: Runtime
+) -> str | None:
     """Register a Codex session to get wake-up prompts through `codex queue`.
 
     `codex queue` will run with the session's executable, configuration directory and PATH.
@@ -54,7 +57,7 @@ def register(payload: dict[str, Any], client: Client, environ: Mapping[str, str]
     session, folder = payload.get("session_id"), payload.get("cwd")
     if not isinstance(session, str) or not isinstance(folder, str):
         return None
-    repo = gita_registry.user_registry().name_of(Path(folder))
+    repo = gita_registry.user_registry(runtime).name_of(Path(folder))
     agent = _agent()
     if (
         repo is None
